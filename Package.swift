@@ -6,6 +6,8 @@ let nio: [Target.Dependency] = [
     .product(name: "NIOPosix", package: "swift-nio"),
 ]
 
+let deque: Target.Dependency = .product(name: "DequeModule", package: "swift-collections")
+
 /// Links the Swift standard library and Foundation, with what they in turn consist of, into a program.
 let staticRuntime = [
     "-static-stdlib", "-lFoundation", "-lFoundationInternationalization", "-lFoundationEssentials", "-lCoreFoundation",
@@ -22,6 +24,7 @@ let package = Package(
         .package(url: "https://github.com/apple/swift-nio", exact: "2.101.2"),
         .package(url: "https://github.com/apple/swift-nio-ssl", exact: "2.37.6"),
         .package(url: "https://github.com/hummingbird-project/hummingbird", exact: "2.28.1", traits: ["FullFoundation"]),
+        .package(url: "https://github.com/apple/swift-collections", exact: "1.6.0"),
         .package(url: "https://github.com/jpsim/Yams", exact: "6.2.2"),
         .package(url: "https://github.com/apple/swift-argument-parser", exact: "1.8.2"),
         .package(url: "https://github.com/HdrHistogram/hdrhistogram-swift", exact: "0.2.0"),
@@ -40,9 +43,9 @@ let package = Package(
         .target(name: "Model", dependencies: ["COpenSSL"]),
         .target(name: "JSON"),
         .target(name: "WebSocket", dependencies: ["COpenSSL", "CZlib"]),
-        .target(name: "Journal", dependencies: ["Model"]),
-        .target(name: "Clustering", dependencies: ["Model"]),
-        .target(name: "Broker", dependencies: ["JSON", "Model"]),
+        .target(name: "Journal", dependencies: ["Model", deque]),
+        .target(name: "Clustering", dependencies: ["Model", deque]),
+        .target(name: "Broker", dependencies: ["JSON", "Model", deque]),
         .target(name: "Dialects", dependencies: ["Broker", "JSON", "Model"]),
 
         // The client for programs in Swift, this one's command line included. Packages elsewhere depend on it, so that nothing
@@ -76,8 +79,7 @@ let package = Package(
             name: "Runtime",
             dependencies: nio + [
                 "Broker", "Clients", "Clustering", "CNanomsg", "COpenSSL", "CSQLite", "CUring", "Dialects", "JSON",
-                "Journal",
-                "Model", "WebSocket",
+                "Journal", "Model", "WebSocket", deque,
                 .product(name: "NIOSSL", package: "swift-nio-ssl"),
                 .product(name: "Hummingbird", package: "hummingbird"),
                 .product(name: "Yams", package: "Yams"),

@@ -52,7 +52,7 @@ final class Bench {
         for topic in topics { heads[topic.name] = ledger.head(topic.name) }
         _ = ledger.take()
         shard = Shard(
-            settings: settings, access: access, place: ShardPlace(origin: ledger.home, loop: 0, loops: 1),
+            settings: settings, access: access, ledger: ledger, place: ShardPlace(origin: ledger.home, loop: 0, loops: 1),
             topics: topics, heads: heads, deliveredThrough: ledger.sequence)
     }
 
@@ -123,7 +123,7 @@ final class Bench {
         let reference = RequestReference(id: id.map { Array($0.utf8) }, method: "test", wantsReply: wantsReply)
         run {
             $0.receive(
-                Request(reference: reference, command: command), from: connection, ledger: ledger, at: now, into: &$1)
+                Request(reference: reference, command: command), from: connection, at: now, into: &$1)
         }
     }
 
@@ -136,7 +136,7 @@ final class Bench {
     }
 
     func answer(_ id: ReadID, _ result: Result<TopicPage, Refusal>) {
-        run { $0.page(id, result, ledger: ledger, at: now, into: &$1) }
+        run { $0.page(id, result, at: now, into: &$1) }
     }
 
     /// Answers reads, confirms interests and runs turns until the shard has no more work.
@@ -161,7 +161,7 @@ final class Bench {
     /// Confirms the oldest interest.
     func confirm() {
         let id = interests.removeFirst().id
-        run { $0.interestConfirmed(id, ledger: ledger, at: now, into: &$1) }
+        run { $0.interestConfirmed(id, at: now, into: &$1) }
     }
 
     func congest(_ connection: ConnectionID) { run { $0.congested(connection, into: &$1) } }
@@ -180,7 +180,7 @@ final class Bench {
         // A call can schedule work for the current moment. The next call does this work, as with a timer that fires
         // immediately.
         for _ in 0..<100 {
-            run { $0.advance(to: now, ledger: ledger, into: &$1) }
+            run { $0.advance(to: now, into: &$1) }
             if shard.nextDeadline > now.monotonic { return }
         }
         preconditionFailure("the shard goes on scheduling things for the present moment")

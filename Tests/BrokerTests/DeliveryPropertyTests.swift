@@ -215,7 +215,7 @@ private struct Interleaving {
         bench.run {
             $0.receive(
                 Request(reference: RequestReference(id: nil, method: "subscribe"), command: command), from: connection,
-                ledger: bench.ledger, at: bench.now, into: &$1)
+                at: bench.now, into: &$1)
         }
     }
 

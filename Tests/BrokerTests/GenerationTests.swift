@@ -113,7 +113,7 @@ struct TopicEndTests {
         _ = bench.lines(client)
         let chunk = QueryChunk(number: 0, columns: [], rows: [], figures: QueryFigures(), end: nil)
         let id = bench.queries[0].id
-        bench.run { $0.queried(id, chunk, ledger: bench.ledger, at: bench.now, into: &$1) }
+        bench.run { $0.queried(id, chunk, at: bench.now, into: &$1) }
         #expect(bench.lines(client) == ["refused TABLE_NOT_FOUND: there is no topic \"t\" that you may read"])
         #expect(bench.queryCalls == ["cancel 0"])
     }

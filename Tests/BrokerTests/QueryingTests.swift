@@ -16,12 +16,12 @@ struct QueryingTests {
 
     private func deliver(_ place: Int, _ chunk: QueryChunk) {
         let id = bench.queries[place].id
-        bench.run { $0.queried(id, chunk, ledger: bench.ledger, at: bench.now, into: &$1) }
+        bench.run { $0.queried(id, chunk, at: bench.now, into: &$1) }
     }
 
     private func refuse(_ place: Int, _ refusal: Refusal) {
         let id = bench.queries[place].id
-        bench.run { $0.queryRefused(id, refusal, ledger: bench.ledger, at: bench.now, into: &$1) }
+        bench.run { $0.queryRefused(id, refusal, at: bench.now, into: &$1) }
     }
 
     @Test("starts a query with the topics that it names, and passes its chunks on until the end")
@@ -100,7 +100,7 @@ struct QueryingTests {
         for id in ["1", "1", "2"] { bench.send(query("SELECT a FROM orders"), from: client, id: id) }
         #expect(bench.queries.count == 1)
         let first = bench.queries[0].id
-        bench.run { $0.queried(first, chunk(0), ledger: bench.ledger, at: bench.now, into: &$1) }
+        bench.run { $0.queried(first, chunk(0), at: bench.now, into: &$1) }
         bench.send(.cancelQuery(Array("1".utf8)), from: client)
         #expect(
             bench.lines(client).dropFirst() == [
@@ -124,7 +124,7 @@ struct QueryingTests {
             bench.lines(client).last?.hasPrefix("refused RATE_LIMIT_EXCEEDED: at most 1 queries of a connection")
                 == true)
         let second = bench.queries[1].id
-        bench.run { $0.queried(second, chunk(0, end: .complete), ledger: bench.ledger, at: bench.now, into: &$1) }
+        bench.run { $0.queried(second, chunk(0, end: .complete), at: bench.now, into: &$1) }
         #expect(bench.queries.count == 3)
     }
 

@@ -373,7 +373,7 @@ struct RequestTests {
         let numbers = places.map { place in
             let bench = bench()
             bench.shard = Shard(
-                access: .standard, place: place, topics: bench.ledger.registry.sortedEntries.compactMap(\.live))
+                access: .standard, ledger: bench.ledger, place: place, topics: bench.ledger.registry.sortedEntries.compactMap(\.live))
             let responder = bench.open(0)
             var shown: UInt64 = 0
             bench.onNotice = { _, notice in if case .request(let request) = notice { shown = request.replyTo } }

@@ -176,11 +176,11 @@ extension Bench {
             }
             while !queries.isEmpty {
                 let (id, _) = queries.removeFirst()
-                run { $0.queryRefused(id, .draining, ledger: ledger, at: now, into: &$1) }
+                run { $0.queryRefused(id, .draining, at: now, into: &$1) }
             }
             durable()
             run { $0.replicated(through: ledger.sequence, into: &$1) }
-            run { $0.advance(to: now, ledger: ledger, into: &$1) }
+            run { $0.advance(to: now, into: &$1) }
             deliver()
         } while !reads.isEmpty || !interests.isEmpty || !verifications.isEmpty || !reports.isEmpty || !queries.isEmpty
     }

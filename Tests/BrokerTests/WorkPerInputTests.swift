@@ -162,7 +162,7 @@ private final class Crowd {
     private func confirm() {
         guard let id = bench.interests.popLast()?.id else { return }
         bench.run { [bench] shard, effects in
-            shard.interestConfirmed(id, ledger: bench.ledger, at: bench.now, into: &effects)
+            shard.interestConfirmed(id, at: bench.now, into: &effects)
         }
     }
 

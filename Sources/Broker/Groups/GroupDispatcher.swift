@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// The messages of one group that one node dispatches: those that wait, those in flight, and the position in the log.
@@ -15,8 +16,8 @@ struct GroupDispatcher {
     var isLevel = false
     var read: ReadID?
     /// Messages to dispatch again. They go before the others.
-    private var again = Line<Work>()
-    private var fresh = Line<Work>()
+    private var again = Deque<Work>()
+    private var fresh = Deque<Work>()
     private(set) var waitingCount = 0
     /// The payload bytes of the waiting messages.
     private(set) var waitingBytes = 0
@@ -25,7 +26,7 @@ struct GroupDispatcher {
     private(set) var flights: [UInt64: Flight] = [:]
     private(set) var members: Roster<GroupMember>
     /// Members that declined a message, and the time until which they get none; earliest first.
-    private var resting = Line<(session: String, until: MonotonicTime)>()
+    private var resting = Deque<(session: String, until: MonotonicTime)>()
     /// Whether the group's record must be written even if it has not changed.
     var isRefreshDue = false
 
@@ -157,15 +158,10 @@ struct GroupDispatcher {
 
     /// Removes the waiting messages for which `isGone` returns true.
     mutating func dropWaiting(where isGone: (Work) -> Bool) {
-        func kept(_ line: Line<Work>) -> Line<Work> {
-            var kept = Line<Work>()
-            line.forEach { if !isGone($0) { kept.append($0) } }
-            return kept
-        }
-        (again, fresh) = (kept(again), kept(fresh))
+        again.removeAll(where: isGone)
+        fresh.removeAll(where: isGone)
         waitingCount = again.count + fresh.count
-        waitingBytes = 0
-        for line in [again, fresh] { line.forEach { waitingBytes += $0.bytes } }
+        waitingBytes = [again, fresh].joined().reduce(0) { $0 + $1.bytes }
     }
 
     /// The numbers of the messages in flight that meet a condition, oldest first.

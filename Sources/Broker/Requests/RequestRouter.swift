@@ -71,7 +71,7 @@ package struct RequestRouter {
             payload: command.payload, user: user)
         requestBytes += command.payload.count
         clients[connection, default: Client()].asked.insert(number)
-        sessions[slot].pendingCount += 1
+        sessions[slot].deferReply()
         turn.expire(.request(number), at: deadline)
         assign(number, avoiding: peers, &sessions, &turn)
     }
@@ -234,7 +234,7 @@ package struct RequestRouter {
         if let station = request.responder { relieve(station.session, of: number, request.topic) }
         turn.cancel(.request(number), at: request.deadline)
         edit(request.connection) { $0.asked.remove(number) }
-        sessions.endPending(of: request.connection)
+        sessions.completeDeferredReply(of: request.connection)
         return request
     }
 

@@ -66,8 +66,8 @@ package struct Sessions {
     }
 
     /// Records that a request of the connection no longer waits for a reply.
-    package mutating func endPending(of connection: ConnectionID) {
-        if let session = index(of: connection) { self[session].pendingCount -= 1 }
+    package mutating func completeDeferredReply(of connection: ConnectionID) {
+        if let session = index(of: connection) { self[session].completeDeferredReply() }
     }
 
     /// The session that counts the selectors of this session. All branches of a connection are counted together.

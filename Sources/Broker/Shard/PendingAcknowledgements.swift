@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// Replies that wait until a record is on this node's disk (`stored`), or on the disks of a majority of the replicas
@@ -59,13 +60,13 @@ package struct PendingAcknowledgements {
     /// Called when everything up to this local sequence number is on this node's disk.
     ///
     /// - Returns: the replies that waited for it.
-    package mutating func stored(through sequence: UInt64) -> ArraySlice<Entry> { stored.advance(to: sequence) }
+    package mutating func stored(through sequence: UInt64) -> [Entry] { stored.advance(to: sequence) }
 
     /// Called when all of this node's own records up to this local sequence number are on the disks of a majority of
     /// the replicas.
     ///
     /// - Returns: the replies that waited for it.
-    package mutating func replicated(through sequence: UInt64) -> ArraySlice<Entry> { replicated.advance(to: sequence) }
+    package mutating func replicated(through sequence: UInt64) -> [Entry] { replicated.advance(to: sequence) }
 
     /// Removes and returns the replies whose timeout has expired.
     package mutating func takeExpired(_ turn: inout Turn) -> (stored: [Entry], replicated: [Entry]) {
@@ -85,45 +86,35 @@ package struct PendingAcknowledgements {
     /// How far one acknowledgement level has been reached, and the replies that still wait for it.
     private struct Level {
         private(set) var through: UInt64
-        private var entries: [Entry] = []
-        private var start = 0
+        private var entries = Deque<Entry>()
         /// No entry has an earlier deadline.
         private(set) var earliest = MonotonicTime.distantFuture
 
         init(through: UInt64) { self.through = through }
 
-        var isEmpty: Bool { start == entries.count }
+        var isEmpty: Bool { entries.isEmpty }
 
         /// Inserts a reply in the order of sequence numbers. The reply to a duplicate has the number of the original
         /// message, so it can belong before others.
         mutating func append(_ entry: Entry) {
             var index = entries.count
-            while index > start, entries[index - 1].sequence > entry.sequence { index -= 1 }
+            while index > 0, entries[index - 1].sequence > entry.sequence { index -= 1 }
             entries.insert(entry, at: index)
             earliest = min(earliest, entry.deadline)
         }
 
-        mutating func advance(to sequence: UInt64) -> ArraySlice<Entry> {
+        mutating func advance(to sequence: UInt64) -> [Entry] {
             through = max(through, sequence)
-            let end = entries[start...].firstIndex { $0.sequence > through } ?? entries.endIndex
-            let reached = entries[start..<end]
-            start = end
-            if start == entries.count {
-                entries = []
-                start = 0
-                earliest = .distantFuture
-            } else if start > 256, start * 2 > entries.count {
-                entries.removeFirst(start)
-                start = 0
-            }
+            let reached = Array(entries.prefix { $0.sequence <= through })
+            entries.removeFirst(reached.count)
+            if entries.isEmpty { self = Level(through: through) }
             return reached
         }
 
         mutating func expire(at now: MonotonicTime) -> [Entry] {
             guard earliest <= now else { return [] }
-            let expired = entries[start...].filter { $0.deadline <= now }
-            entries = entries[start...].filter { $0.deadline > now }
-            start = 0
+            let expired: [Entry] = entries.filter { $0.deadline <= now }
+            entries.removeAll { $0.deadline <= now }
             earliest = entries.map(\.deadline).min() ?? .distantFuture
             return expired
         }

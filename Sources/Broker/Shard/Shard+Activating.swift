@@ -9,7 +9,7 @@ extension Shard {
         guard let topic = topics.index(of: name) else { return abandon(id, .topicUnknown(name), &turn) }
         if let refusal = activationRefusal(task, slot, topic) { return abandon(id, refusal, &turn) }
         removeTask(id, &turn)
-        sessions[slot].pendingCount -= 1
+        sessions[slot].completeDeferredReply()
         let before = register(task, slot, &turn)
         // The topic may have changed from disk to memory since the client subscribed.
         holdInterest(of: slot, inMemoryTopic: topic, &turn)

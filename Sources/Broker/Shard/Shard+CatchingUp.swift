@@ -39,7 +39,7 @@ extension Shard {
 
     /// The answer to a `.read` effect.
     package mutating func page(
-        _ id: ReadID, _ result: Result<TopicPage, Refusal>, ledger: any Ledger, at now: Now,
+        _ id: ReadID, _ result: Result<TopicPage, Refusal>, at now: Now,
         into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(at: now, taking: &effects)
@@ -55,8 +55,8 @@ extension Shard {
         case .groupRecords: groups.recordsPage(result, &topics, &turn)
         case .history(let connection, let reference, let name, let rowsOnly):
             guard let slot = sessions.index(of: connection) else { return }
-            sessions[slot].readCount -= 1
-            sessions.endPending(of: connection)
+            sessions[slot].reads.readEnded()
+            sessions.completeDeferredReply(of: connection)
             switch result {
             case .success(let page):
                 let page = readable(page, rowsOnly: rowsOnly, slot)
@@ -66,20 +66,20 @@ extension Shard {
             startReads(slot, &turn)
         case .row(let connection, let reference, let name, let key):
             guard let slot = sessions.index(of: connection) else { return }
-            sessions[slot].readCount -= 1
-            sessions.endPending(of: connection)
+            sessions[slot].reads.readEnded()
+            sessions.completeDeferredReply(of: connection)
             take(result, ofRow: key, name, slot, reference, &turn)
             startReads(slot, &turn)
         case .removal(let name):
-            removalRead(id, result, of: name, ledger: ledger, &turn)
+            removalRead(id, result, of: name, &turn)
         case .resolve(let task, let connection, let name):
             guard let slot = sessions.index(of: connection) else { return }
-            sessions[slot].readCount -= 1
-            resolved(task, name, result, slot, ledger: ledger, &turn)
+            sessions[slot].reads.readEnded()
+            resolved(task, name, result, slot, &turn)
             startReads(slot, &turn)
         case .follow(let connection, let topic):
             guard let slot = sessions.index(of: connection) else { return }
-            sessions[slot].readCount -= 1
+            sessions[slot].reads.readEnded()
             if reader(slot, topic)?.read == id { take(result, slot, topic, &turn) }
             startReads(slot, &turn)
         }
@@ -93,14 +93,14 @@ extension Shard {
         else { return }
         if joinIfLevel(reading, slot, topic, &turn) { return }
         edit(slot, topic) { $0.isQueued = true }
-        sessions[slot].queue.append(.follow(topic))
+        sessions[slot].reads.enqueue(.follow(topic))
         startReads(slot, &turn)
     }
 
     /// Starts queued reads, up to the limit of concurrent reads.
     mutating func startReads(_ slot: SessionIndex, _ turn: inout Turn) {
-        while !sessions[slot].isCongested, sessions[slot].readCount < settings.catchUpsPerConnection,
-            let job = sessions[slot].queue.popFirst()
+        while !sessions[slot].isCongested,
+            let job = sessions[slot].reads.dequeue(limit: settings.catchUpsPerConnection)
         {
             switch job {
             case .resolve(let task, let name, let generation, let start):
@@ -123,7 +123,7 @@ extension Shard {
                 start(read, for: purpose, reference, slot, &turn)
             case .list(var listing):
                 if goOn(with: &listing, slot, &turn) { continue }
-                sessions[slot].queue.prepend(.list(listing))
+                sessions[slot].reads.requeue(.list(listing))
                 return turn.schedule(.listing(sessions[slot].connection), at: turn.now.monotonic)
             }
         }
@@ -132,7 +132,7 @@ extension Shard {
     /// Continues a session's topic lists after other sessions had their turn.
     mutating func listingIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
         guard let slot = sessions.index(of: connection) else { return }
-        sessions[slot].namesLookedAt = 0
+        sessions[slot].reads.resetCheckedNames()
         startReads(slot, &turn)
     }
 
@@ -147,11 +147,11 @@ extension Shard {
         }
         if let refusal = topic.map({ readRefusal(slot, $0) }) ?? .topicUnknown(read.topic) {
             let connection = sessions[slot].connection
-            sessions.endPending(of: connection)
+            sessions.completeDeferredReply(of: connection)
             return turn.refuse(refusal, connection, reference)
         }
         let id = turn.newRead(for: purpose)
-        sessions[slot].readCount += 1
+        sessions[slot].reads.readStarted()
         turn.emit(.read(id, read))
     }
 
@@ -160,7 +160,7 @@ extension Shard {
         _ turn: inout Turn
     ) -> ReadID {
         let id = turn.newRead(for: purpose)
-        sessions[slot].readCount += 1
+        sessions[slot].reads.readStarted()
         counters.pages += 1
         turn.emit(
             .read(
@@ -199,7 +199,7 @@ extension Shard {
             // The connection has no room for the page. It is read again when there is room.
             guard !sessions[slot].isCongested else { return }
             if tracing.isWatching {
-                trace(page.messages[...], page.gaps, fromLogTo: slot, topic, &turn)
+                trace(page.messages, page.gaps, fromLogTo: slot, topic, &turn)
             }
             give(page, slot, topic, &turn)
             settle(slot, topic, &turn)

@@ -5,9 +5,9 @@ import Model
 // dead-letter topic. Everyone who may read the original topic may also read its dead letters.
 
 extension Shard {
-    mutating func writeDeadLetters(ledger: any Ledger, _ turn: inout Turn) {
+    mutating func writeDeadLetters(_ turn: inout Turn) {
         for (key, work) in groups.takeDeadLetters() where groups.contains(key) {
-            guard let name = deadLetterTopic(of: key.topic, ledger: ledger, &turn),
+            guard let name = deadLetterTopic(of: key.topic, &turn),
                 let message = work.item.record.message
             else {
                 groups.keepDeadLetter(work, of: key)
@@ -28,12 +28,12 @@ extension Shard {
     }
 
     private mutating func deadLetterTopic(
-        of topic: TopicName, ledger: any Ledger, _ turn: inout Turn
+        of topic: TopicName, _ turn: inout Turn
     ) -> TopicName? {
         guard let name = topic.deadLetters else {
             preconditionFailure("a group acknowledges only where its dead letters have a name")
         }
-        let letters = find(name, ledger: ledger, &turn).flatMap { topics[ifKnown: $0]?.definition }
+        let letters = find(name, &turn).flatMap { topics[ifKnown: $0]?.definition }
         guard let definition = topics[topic]?.definition else { return nil }
         if let letters {
             if letters.keepsDeadLetters(of: definition) { return name }

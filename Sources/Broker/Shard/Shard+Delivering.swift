@@ -45,7 +45,7 @@ extension Shard {
         }
         topics[topic].heads.advance(partition, to: message.offset)
         topics[topic].lastSequence = item.sequence
-        if topics[topic].readerCount > 0 { topics[topic].recent.append(item, within: settings) }
+        topics[topic].recent.append(item, within: settings)
         if !groups.isEmpty || topics[topic].holdsGroups { groups.offer(item, message, &topics, &turn) }
         if item.isLost { return }
         let deliveredBefore = counters.delivered

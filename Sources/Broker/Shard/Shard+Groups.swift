@@ -9,10 +9,10 @@ extension Shard {
     }
 
     /// Does the scheduled work of the queue groups.
-    mutating func groupsAreDue(ledger: any Ledger, _ turn: inout Turn) {
+    mutating func groupsAreDue(_ turn: inout Turn) {
         guard groups.beginRound(at: turn.now.monotonic) else { return }
         if let living = groups.takeOver(&topics, &turn) { memberships.forgetWork(ofRunsExcept: living) }
-        writeDeadLetters(ledger: ledger, &turn)
+        writeDeadLetters(&turn)
         let records = groups.takeRecords(&topics, &turn)
         if !records.isEmpty {
             for case .failure in ledger.publish(records.map { $0.draft() }) { groups.recordsNotWritten(&turn) }
@@ -71,7 +71,7 @@ extension Shard {
     /// Records the start position of an acknowledging group on a majority of the nodes before the group gets its first
     /// member. From then on, the group loses no messages.
     mutating func recordGroup(
-        _ id: SubscribeTask.ID, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ id: SubscribeTask.ID, _ slot: SessionIndex, _ turn: inout Turn
     ) {
         guard let task = tasks[id], let name = task.filter.exact, let wish = task.group else { return }
         tasks[id]!.isGroupRecorded = true
@@ -84,7 +84,7 @@ extension Shard {
         let record = groups.recordToJoin(
             key, generation: generation, user: sessions[slot].principal.user, start: moment.heads[0], &topics, &turn)
         if let record {
-            if find(GroupRecord.topic, ledger: ledger, &turn) == nil { _ = ledger.createTopic(Self.groupTopic) }
+            if find(GroupRecord.topic, &turn) == nil { _ = ledger.createTopic(Self.groupTopic) }
             if case .failure(let refusal)? = ledger.publish([record.draft(isAwaited: true)]).first {
                 return abandon(id, refusal, &turn)
             }

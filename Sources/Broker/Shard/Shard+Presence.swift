@@ -2,11 +2,10 @@ import Model
 
 extension Shard {
     mutating func setTyping(
-        _ name: TopicName, _ isTyping: Bool, _ state: [UInt8], _ reference: RequestReference, _ slot: SessionIndex,
-        ledger: any Ledger, _ turn: inout Turn
+        _ name: TopicName, _ isTyping: Bool, _ state: [UInt8], _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[slot].connection
-        guard authorize(.write, name, reference, slot, ledger: ledger, &turn) != nil else { return }
+        guard authorize(.write, name, reference, slot, &turn) != nil else { return }
         if !isTyping {
             presence.stopTyping(name, connection, &turn)
         } else if !presence.startTyping(name, state, sessions[slot].participant, &turn) {
@@ -43,11 +42,11 @@ extension Shard {
     }
 
     mutating func listPresence(
-        _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
     ) {
-        guard authorize(.read, name, reference, slot, ledger: ledger, &turn) != nil else { return }
+        guard authorize(.read, name, reference, slot, &turn) != nil else { return }
         let id = turn.newRead(for: .presence(sessions[slot].connection, reference, name))
-        sessions[slot].pendingCount += 1
+        sessions[slot].deferReply()
         turn.emit(.presence(id, name, limit: settings.listedMembers))
     }
 
@@ -60,7 +59,7 @@ extension Shard {
         guard case .presence(let connection, let reference, let name) = turn.takePurpose(of: id),
             sessions.index(of: connection) != nil
         else { return }
-        sessions.endPending(of: connection)
+        sessions.completeDeferredReply(of: connection)
         switch result {
         case .success(let list): turn.answer(.presence(name, list), connection, reference)
         case .failure(let refusal): turn.refuse(refusal, connection, reference)

@@ -21,10 +21,9 @@ struct PublishBatch {
 extension Shard {
     /// Checks a publish and adds it to the batch.
     mutating func stage(
-        _ publish: Command.Publish, _ reference: RequestReference, _ slot: SessionIndex, _ batch: inout PublishBatch,
-        ledger: any Ledger, _ turn: inout Turn
+        _ publish: Command.Publish, _ reference: RequestReference, _ slot: SessionIndex, _ batch: inout PublishBatch, _ turn: inout Turn
     ) {
-        var refusal = check(publish, slot, ledger: ledger, &turn)
+        var refusal = check(publish, slot, &turn)
         var (key, payload, row): (String?, [UInt8], RowDraft?) = (publish.key, publish.payload, nil)
         if refusal == nil, let topic = topics.index(of: publish.topic), topics[topic].definition.kind == .table {
             do throws(Refusal) {
@@ -45,7 +44,7 @@ extension Shard {
             needsOwnRecord: publish.acknowledgement == .replicated, isAwaited: publish.acknowledgement.waits,
             row: row)
         let waitsForRow = row != nil && (draft.endsRow || removals[publish.topic] != nil)
-        if waitsForRow || publish.acknowledgement.waits { sessions[slot].pendingCount += 1 }
+        if waitsForRow || publish.acknowledgement.waits { sessions[slot].deferReply() }
         if waitsForRow {
             removals[publish.topic, default: RemovalLine()].append(draft, entry)
             batch.removals.insert(publish.topic)
@@ -57,7 +56,7 @@ extension Shard {
 
     /// Sequences the batch, sends the replies that need not wait, and delivers the messages.
     mutating func sequence(
-        _ batch: inout PublishBatch, ledger: any Ledger, _ turn: inout Turn
+        _ batch: inout PublishBatch, _ turn: inout Turn
     ) {
         defer { batch = PublishBatch() }
         guard !batch.entries.isEmpty else { return readForRemovals(of: batch.removals, &turn) }
@@ -86,7 +85,7 @@ extension Shard {
     ) {
         switch result {
         case .failure(let refusal):
-            if entry.acknowledgement.waits { sessions.endPending(of: entry.connection) }
+            if entry.acknowledgement.waits { sessions.completeDeferredReply(of: entry.connection) }
             turn.refuse(refusal, entry.connection, entry.reference)
         case .success(let receipt):
             counters.published += 1
@@ -111,7 +110,7 @@ extension Shard {
 
     /// Returns the reason why a publish is refused; nil if it is accepted.
     private mutating func check(
-        _ publish: Command.Publish, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ publish: Command.Publish, _ slot: SessionIndex, _ turn: inout Turn
     ) -> Refusal? {
         if let refusal = admit(.publish(publish), slot, at: turn.now) { return refusal }
         guard publish.payload.count <= settings.messageBytes else {
@@ -128,7 +127,7 @@ extension Shard {
         }
         let topic: TopicIndex
         do throws(Refusal) {
-            topic = try findOrCreate(publish.topic, toDo: .write, slot, ledger: ledger, &turn)
+            topic = try findOrCreate(publish.topic, toDo: .write, slot, &turn)
         } catch {
             return error
         }

@@ -2,30 +2,30 @@ import Model
 
 extension Shard {
     mutating func startQuery(
-        _ query: Query, _ reference: RequestReference, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ query: Query, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[slot].connection
         do throws(Refusal) { try queries.enqueue(query, reference, connection) } catch {
             return turn.refuse(error, connection, reference)
         }
-        sessions[slot].pendingCount += 1
-        runQueries(slot, ledger: ledger, &turn)
+        sessions[slot].deferReply()
+        runQueries(slot, &turn)
     }
 
     /// Starts the queries of a session that can run now.
-    private mutating func runQueries(_ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn) {
+    private mutating func runQueries(_ slot: SessionIndex, _ turn: inout Turn) {
         while let next = queries.next(for: sessions[slot].connection) {
-            runQuery(next.query, next.reference, slot, ledger: ledger, &turn)
+            runQuery(next.query, next.reference, slot, &turn)
         }
     }
 
     private mutating func runQuery(
-        _ query: Query, _ reference: RequestReference, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ query: Query, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[slot].connection
         do throws(Refusal) {
             let statement = try SQLStatement(query.sql)
-            let topics = try readableTopics(of: statement, slot, ledger: ledger, &turn)
+            let topics = try readableTopics(of: statement, slot, &turn)
             let id = QueryID(rawValue: turn.nextNumber())
             queries.begin(RunningQuery(connection: connection, reference: reference, topics: topics), as: id)
             let principal = sessions[slot].principal
@@ -37,21 +37,21 @@ extension Shard {
                         query: query, statement: statement, topics: topics, viewer: viewer, user: principal.user,
                         connection: connection)))
         } catch {
-            sessions.endPending(of: connection)
+            sessions.completeDeferredReply(of: connection)
             turn.refuse(error, connection, reference)
         }
     }
 
     /// Returns the topics that a statement names. A topic that the session may not read is reported as unknown.
     private mutating func readableTopics(
-        of statement: SQLStatement, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        of statement: SQLStatement, _ slot: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) -> [TopicDefinition] {
         var topics: [TopicDefinition] = []
         var names: Set<String> = []
         for table in statement.tables where names.insert(table.name).inserted {
             var found: TopicDefinition?
             if let name = try? TopicName(table.name),
-                let topic = find(name, ledger: ledger, &turn), readRefusal(slot, topic) == nil
+                let topic = find(name, &turn), readRefusal(slot, topic) == nil
             {
                 found = self.topics[ifKnown: topic]?.definition
             }
@@ -68,7 +68,7 @@ extension Shard {
 
     /// Handles one chunk of a running query's result.
     package mutating func queried(
-        _ id: QueryID, _ chunk: QueryChunk, ledger: any Ledger, at now: Now, into effects: inout [ShardEffect]
+        _ id: QueryID, _ chunk: QueryChunk, at now: Now, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
@@ -76,11 +76,11 @@ extension Shard {
         // While the query ran, a topic may have been deleted, or the session may have lost the permission to read it.
         if let gone = running.topics.first(where: { !isReadable($0, slot) }) {
             turn.emit(.cancelQuery(id))
-            finishQuery(id, slot, ledger: ledger, &turn) { .refused(.tableUnknown(gone.name.text)) }
+            finishQuery(id, slot, &turn) { .refused(.tableUnknown(gone.name.text)) }
             return
         }
         if chunk.end != nil {
-            return finishQuery(id, slot, ledger: ledger, &turn) { .rows(chunk) }
+            return finishQuery(id, slot, &turn) { .rows(chunk) }
         }
         turn.answer(.rows(chunk), running.connection, running.reference)
         queries.answered(id, chunk: chunk.number, isCongested: sessions[slot].isCongested, &turn)
@@ -94,43 +94,43 @@ extension Shard {
 
     /// Called when a query could not start, or failed.
     package mutating func queryRefused(
-        _ id: QueryID, _ refusal: Refusal, ledger: any Ledger, at now: Now, into effects: inout [ShardEffect]
+        _ id: QueryID, _ refusal: Refusal, at now: Now, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         guard let running = queries[id], let slot = sessions.index(of: running.connection) else { return }
-        finishQuery(id, slot, ledger: ledger, &turn) { .refused(refusal) }
+        finishQuery(id, slot, &turn) { .refused(refusal) }
     }
 
     /// Sends the last reply of a query, and starts the next queued query.
     private mutating func finishQuery(
-        _ id: QueryID, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn,
+        _ id: QueryID, _ slot: SessionIndex, _ turn: inout Turn,
         reply: () -> Reply
     ) {
         guard let running = queries.remove(id) else { return }
-        sessions.endPending(of: running.connection)
+        sessions.completeDeferredReply(of: running.connection)
         switch reply() {
         case .refused(let refusal): turn.refuse(refusal, running.connection, running.reference)
         case let reply: turn.answer(reply, running.connection, running.reference)
         }
-        runQueries(slot, ledger: ledger, &turn)
+        runQueries(slot, &turn)
     }
 
     mutating func cancelQueries(
-        _ id: [UInt8], _ reference: RequestReference, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ id: [UInt8], _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[slot].connection
         var count = 0
         // Queued queries are cancelled first. Otherwise, one of them would start when a running query ends.
         for query in queries.removeWaiting(id, of: connection) {
-            sessions.endPending(of: connection)
+            sessions.completeDeferredReply(of: connection)
             turn.answer(.rows(.cancelled(number: 0)), connection, query.reference)
             count += 1
         }
         for query in queries.running(id, of: connection) {
             turn.emit(.cancelQuery(query))
             let number = queries[query]!.chunks
-            finishQuery(query, slot, ledger: ledger, &turn) { .rows(.cancelled(number: number)) }
+            finishQuery(query, slot, &turn) { .rows(.cancelled(number: number)) }
             count += 1
         }
         turn.answer(.queriesCancelled(count), connection, reference)

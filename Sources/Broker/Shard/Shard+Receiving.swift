@@ -3,15 +3,15 @@ import Model
 extension Shard {
     /// Processes one request.
     package mutating func receive(
-        _ request: Request, from connection: ConnectionID, ledger: any Ledger, at now: Now,
+        _ request: Request, from connection: ConnectionID, at now: Now,
         into effects: inout [ShardEffect]
     ) {
-        receive([(connection, request)], ledger: ledger, at: now, into: &effects)
+        receive([(connection, request)], at: now, into: &effects)
     }
 
     /// Processes requests in order. Consecutive publishes are sequenced together.
     package mutating func receive(
-        _ requests: [(connection: ConnectionID, request: Request)], ledger: any Ledger, at now: Now,
+        _ requests: [(connection: ConnectionID, request: Request)], at now: Now,
         into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(at: now, taking: &effects)
@@ -21,17 +21,17 @@ extension Shard {
             guard let slot = sessions.index(of: connection) else { continue }
             if pacing.charge(connection, &turn) { counters.holds += 1 }
             if case .publish(let publish) = request.command {
-                stage(publish, request.reference, slot, &publishes, ledger: ledger, &turn)
+                stage(publish, request.reference, slot, &publishes, &turn)
             } else {
-                sequence(&publishes, ledger: ledger, &turn)
-                perform(request, slot, ledger: ledger, &turn)
+                sequence(&publishes, &turn)
+                perform(request, slot, &turn)
             }
         }
-        sequence(&publishes, ledger: ledger, &turn)
+        sequence(&publishes, &turn)
     }
 
     private mutating func perform(
-        _ request: Request, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ request: Request, _ slot: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[slot].connection
         let reference = request.reference
@@ -42,37 +42,37 @@ extension Shard {
         switch request.command {
         case .publish: preconditionFailure("publishes are staged, not performed")
         case .subscribe(let subscribe):
-            self.subscribe(subscribe, reference, slot, ledger: ledger, &turn)
+            self.subscribe(subscribe, reference, slot, &turn)
         case .unsubscribe(let filters):
-            sessions[slot].pendingCount += 1
-            spread(.unsubscribe(filters, reference), slot, ledger: ledger, &turn)
+            sessions[slot].deferReply()
+            spread(.unsubscribe(filters, reference), slot, &turn)
         case .createTopic(let create):
-            createTopic(create, reference, slot, ledger: ledger, &turn)
+            createTopic(create, reference, slot, &turn)
         case .destroyTopic(let name):
-            destroyTopic(name, reference, slot, ledger: ledger, &turn)
+            destroyTopic(name, reference, slot, &turn)
         case .changeTopic(let name, let retention, let permission):
             changeTopic(
-                name, retention, permission, reference, slot, ledger: ledger, &turn)
+                name, retention, permission, reference, slot, &turn)
         case .listTopics(let list): listTopics(list, reference, slot, &turn)
         case .describeTopic(let name):
-            describeTopic(name, reference, slot, ledger: ledger, &turn)
+            describeTopic(name, reference, slot, &turn)
         case .topicPermission(let name):
-            topicPermission(name, reference, slot, ledger: ledger, &turn)
+            topicPermission(name, reference, slot, &turn)
         case .history(let history):
-            readHistory(history, reference, slot, ledger: ledger, &turn)
-        case .row(let name, let key): readRow(name, key, reference, slot, ledger: ledger, &turn)
-        case .query(let query): startQuery(query, reference, slot, ledger: ledger, &turn)
-        case .cancelQuery(let id): cancelQueries(id, reference, slot, ledger: ledger, &turn)
+            readHistory(history, reference, slot, &turn)
+        case .row(let name, let key): readRow(name, key, reference, slot, &turn)
+        case .query(let query): startQuery(query, reference, slot, &turn)
+        case .cancelQuery(let id): cancelQueries(id, reference, slot, &turn)
         case .presence(let name):
-            listPresence(name, reference, slot, ledger: ledger, &turn)
+            listPresence(name, reference, slot, &turn)
         case .setPresence(let name, let state):
             presence.setState(name, state, reference, sessions[slot].participant, &turn)
         case .typing(let name, let isTyping, let state):
-            setTyping(name, isTyping, state, reference, slot, ledger: ledger, &turn)
+            setTyping(name, isTyping, state, reference, slot, &turn)
         case .authenticate(let token):
-            sessions[slot].pendingCount += 1
+            sessions[slot].deferReply()
             turn.emit(.verify(connection, reference, token: token))
-        case .request(let ask): self.request(ask, reference, slot, ledger: ledger, &turn)
+        case .request(let ask): self.request(ask, reference, slot, &turn)
         case .reply(let reply): requests.reply(reply, reference, sessions[slot].participant, &turn)
         case .acknowledge(let number):
             memberships.acknowledge(number, reference, sessions[slot].participant, &turn)
@@ -105,7 +105,7 @@ extension Shard {
     /// Finds a topic by name. If this loop does not know the topic, delivers the mailbox first, because it may contain
     /// the topic's creation.
     mutating func find(
-        _ name: TopicName, ledger: any Ledger, _ turn: inout Turn
+        _ name: TopicName, _ turn: inout Turn
     ) -> TopicIndex? {
         if let topic = topics.index(of: name) { return topic }
         deliver(ledger.take(), &turn)

@@ -21,7 +21,7 @@ extension Shard {
     /// table and may have other permissions.
     mutating func endRemovals(of name: TopicName, _ turn: inout Turn) {
         for entry in removals.removeValue(forKey: name)?.entries ?? [] {
-            sessions.endPending(of: entry.connection)
+            sessions.completeDeferredReply(of: entry.connection)
             turn.refuse(.topicUnknown(name), entry.connection, entry.reference)
         }
     }
@@ -29,7 +29,7 @@ extension Shard {
     /// Sequences the publishes that waited for a row. If the row was not found or could not be read, it is deleted
     /// without its old value.
     mutating func removalRead(
-        _ id: ReadID, _ result: Result<TopicPage, Refusal>, of name: TopicName, ledger: any Ledger, _ turn: inout Turn
+        _ id: ReadID, _ result: Result<TopicPage, Refusal>, of name: TopicName, _ turn: inout Turn
     ) {
         // The table may have been deleted in the meantime.
         deliver(ledger.take(), &turn)
@@ -38,12 +38,12 @@ extension Shard {
         var batch = PublishBatch()
         for (draft, entry) in removals[name]?.takeReady() ?? [] {
             // A publish that waits for durability remains pending until then.
-            if !entry.acknowledgement.waits { sessions.endPending(of: entry.connection) }
+            if !entry.acknowledgement.waits { sessions.completeDeferredReply(of: entry.connection) }
             batch.drafts.append(draft)
             batch.entries.append(entry)
         }
         if removals[name]?.isEmpty == true { removals[name] = nil }
         batch.removals = [name]
-        sequence(&batch, ledger: ledger, &turn)
+        sequence(&batch, &turn)
     }
 }

@@ -56,7 +56,7 @@ extension Shard {
 
     private mutating func ask(_ purpose: ReadPurpose, _ connection: ConnectionID, _ turn: inout Turn) {
         let id = turn.newRead(for: purpose)
-        if let slot = sessions.index(of: connection) { sessions[slot].pendingCount += 1 }
+        if let slot = sessions.index(of: connection) { sessions[slot].deferReply() }
         turn.emit(.report(id))
     }
 
@@ -65,7 +65,7 @@ extension Shard {
         _ turn: inout Turn, reply: (StatusReport) -> Reply
     ) {
         guard sessions.index(of: connection) != nil else { return }
-        sessions.endPending(of: connection)
+        sessions.completeDeferredReply(of: connection)
         switch result {
         case .success(let report): turn.answer(reply(report), connection, reference)
         case .failure(let refusal): turn.refuse(refusal, connection, reference)

@@ -2,12 +2,12 @@ import Model
 
 extension Shard {
     mutating func request(
-        _ command: Command.Ask, _ reference: RequestReference, _ slot: SessionIndex, ledger: any Ledger,
+        _ command: Command.Ask, _ reference: RequestReference, _ slot: SessionIndex,
         _ turn: inout Turn
     ) {
         let (connection, principal) = (sessions[slot].connection, sessions[slot].principal)
         do throws(Refusal) {
-            guard let topic = find(command.topic, ledger: ledger, &turn) else {
+            guard let topic = find(command.topic, &turn) else {
                 // Every client may know that a system topic (`$…`) does not exist.
                 if command.topic.isSystem { throw .topicUnknown(command.topic) }
                 throw access.refusalOfMissing(command.topic, .write, for: principal)

@@ -70,10 +70,10 @@ extension Shard {
     }
 
     mutating func readRow(
-        _ name: TopicName, _ key: String, _ reference: RequestReference, _ slot: SessionIndex, ledger: any Ledger,
+        _ name: TopicName, _ key: String, _ reference: RequestReference, _ slot: SessionIndex,
         _ turn: inout Turn
     ) {
-        guard let topic = authorize(.read, name, reference, slot, ledger: ledger, &turn) else { return }
+        guard let topic = authorize(.read, name, reference, slot, &turn) else { return }
         let connection = sessions[slot].connection
         let definition = topics[topic].definition
         guard definition.kind == .table else {

@@ -96,7 +96,7 @@ extension Shard {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         guard let slot = sessions.index(of: connection) else { return }
-        sessions[slot].pendingCount -= 1
+        sessions[slot].completeDeferredReply()
         switch result {
         case .failure(let refusal):
             turn.refuse(refusal, connection, reference)

@@ -6,7 +6,7 @@ import Model
 
 extension Shard {
     mutating func subscribe(
-        _ command: Command.Subscribe, _ reference: RequestReference, _ slot: SessionIndex, ledger: any Ledger,
+        _ command: Command.Subscribe, _ reference: RequestReference, _ slot: SessionIndex,
         _ turn: inout Turn
     ) {
         // Created once for all filters, because there can be thousands.
@@ -14,20 +14,20 @@ extension Shard {
             command.group == nil ? try Selector(command.conditions, limit: settings.selectorBytes) : .nothing
         }
         for filter in command.filters {
-            subscribe(filter, selector, command, reference, slot, ledger: ledger, &turn)
+            subscribe(filter, selector, command, reference, slot, &turn)
         }
     }
 
     private mutating func subscribe(
         _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, _ command: Command.Subscribe,
-        _ reference: RequestReference, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[slot].connection
         if command.group?.acknowledges == true { groups.forgetUnused(&topics, &turn) }
         let selector: Selector
         do throws(Refusal) {
             let takesFromOthers = command.group != nil || command.responds
-            try mayFollow(filter, toDo: takesFromOthers ? .consume : .read, slot, ledger: ledger, &turn)
+            try mayFollow(filter, toDo: takesFromOthers ? .consume : .read, slot, &turn)
             selector = try wanted.get()
             if let refusal = selectorRefusal(selector, slot) { throw refusal }
             if let refusal = presence.refusal(of: filter, command.presence, connection, announced: announcedCount) {
@@ -45,7 +45,7 @@ extension Shard {
             connection: connection, reference: reference, filter: filter, selector: selector, since: command.since,
             snapshot: command.snapshot, presence: command.presence, responds: command.responds, group: command.group,
             holdsInterest: needsInterest, isAnnounced: !command.responds && command.group == nil)
-        sessions[slot].pendingCount += 1
+        sessions[slot].deferReply()
         sessions[slot].unmetPlaces += task.placeCount
         let id = turn.nextNumber()
         sessions[slot].tasks[filter, default: []].insert(id)
@@ -60,22 +60,22 @@ extension Shard {
         } else {
             tasks[id] = task
         }
-        begin(id, ledger: ledger, &turn)
+        begin(id, &turn)
     }
 
     /// The answer to an `.interest` effect that added filters.
     package mutating func interestConfirmed(
-        _ id: InterestID, ledger: any Ledger, at now: Now, into effects: inout [ShardEffect]
+        _ id: InterestID, at now: Now, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        interestConfirmed(id, ledger: ledger, &turn)
+        interestConfirmed(id, &turn)
     }
 
-    mutating func interestConfirmed(_ id: InterestID, ledger: any Ledger, _ turn: inout Turn) {
+    mutating func interestConfirmed(_ id: InterestID, _ turn: inout Turn) {
         for task in interests.confirmed(id, &turn) where tasks[task]?.interest == id {
             tasks[task]?.interest = nil
-            begin(task, ledger: ledger, &turn)
+            begin(task, &turn)
         }
     }
 
@@ -147,19 +147,19 @@ extension Shard {
         {
             memberships.leave(name, sessions[slot].participant, &turn)
         }
-        sessions.endPending(of: task.connection)
+        sessions.completeDeferredReply(of: task.connection)
         if let slot = sessions.index(of: task.connection) { noteRefusal(of: task.filter, refusal, slot, &turn) }
         turn.refuse(refusal, task.connection, task.reference)
     }
 
     private mutating func mayFollow(
-        _ filter: TopicFilter, toDo action: AccessAction, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ filter: TopicFilter, toDo action: AccessAction, _ slot: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) {
         guard let name = filter.exact else {
             if let refusal = access.decidesWildcard(filter, for: sessions[slot].principal) { throw refusal }
             return
         }
-        let topic = try findOrCreate(name, toDo: action, slot, ledger: ledger, &turn)
+        let topic = try findOrCreate(name, toDo: action, slot, &turn)
         if let refusal = readRefusal(slot, topic) { throw refusal }
     }
 
@@ -194,14 +194,14 @@ extension Shard {
 
     /// Continues a subscription that has no announcement to wait for.
     private mutating func begin(
-        _ id: SubscribeTask.ID, ledger: any Ledger, _ turn: inout Turn
+        _ id: SubscribeTask.ID, _ turn: inout Turn
     ) {
         guard let task = tasks[id], let slot = sessions.index(of: task.connection) else { return }
         if task.group?.acknowledges == true, !task.isGroupRecorded {
-            return recordGroup(id, slot, ledger: ledger, &turn)
+            return recordGroup(id, slot, &turn)
         }
         if !task.isAnnounced { return announce(id, slot, &turn) }
-        spread(.start(id), slot, ledger: ledger, &turn)
+        spread(.start(id), slot, &turn)
     }
 
     /// Asks the log for the start positions of a subscription in some topics. If the subscription starts with new
@@ -209,10 +209,10 @@ extension Shard {
     ///
     /// - Returns: the topics that the session may read; nil if the subscription was refused.
     mutating func findStarts(
-        _ id: SubscribeTask.ID, in names: [TopicName], _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ id: SubscribeTask.ID, in names: [TopicName], _ slot: SessionIndex, _ turn: inout Turn
     ) -> [TopicIndex]? {
         guard let task = tasks[id] else { return nil }
-        let found = meet(names, slot, ledger: ledger, &turn)
+        let found = meet(names, slot, &turn)
         for topic in found {
             let definition = topics[topic].definition
             if let refusal = refusal(of: task.start(of: definition.name), topic, own: ledger.origin) {
@@ -221,7 +221,7 @@ extension Shard {
             }
             guard let start = task.start(of: definition) else { continue }
             tasks[id]!.unresolved[definition.name] = definition.generation
-            sessions[slot].queue.append(.resolve(id, definition.name, generation: definition.generation, start))
+            sessions[slot].reads.enqueue(.resolve(id, definition.name, generation: definition.generation, start))
         }
         startReads(slot, &turn)
         return found
@@ -232,7 +232,7 @@ extension Shard {
     ///
     /// - Returns: the topics that exist and that the session may read, in the order of `names`.
     mutating func meet(
-        _ names: [TopicName], _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ names: [TopicName], _ slot: SessionIndex, _ turn: inout Turn
     ) -> [TopicIndex] {
         let names = names.filter { readable($0, slot) != nil }
         let moment = ledger.heads(of: names)
@@ -287,8 +287,7 @@ extension Shard {
 
     /// Handles the log's answer about the start position in one topic.
     mutating func resolved(
-        _ id: SubscribeTask.ID, _ name: TopicName, _ result: Result<TopicPage, Refusal>, _ slot: SessionIndex,
-        ledger: any Ledger, _ turn: inout Turn
+        _ id: SubscribeTask.ID, _ name: TopicName, _ result: Result<TopicPage, Refusal>, _ slot: SessionIndex, _ turn: inout Turn
     ) {
         guard let generation = tasks[id]?.unresolved.removeValue(forKey: name) else { return }
         switch result {
@@ -302,7 +301,7 @@ extension Shard {
             if !isGone { return abandon(id, refusal, &turn) }
         }
         guard tasks[id]!.unresolved.isEmpty, !tasks[id]!.isFindingStarts else { return }
-        spread(.activate(id), slot, ledger: ledger, &turn)
+        spread(.activate(id), slot, &turn)
     }
 
     /// Returns the topic with a name, if it exists and the session may read it.

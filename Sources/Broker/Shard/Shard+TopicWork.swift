@@ -7,19 +7,19 @@ extension Shard {
     /// Runs a job of a session at once. Queues it if earlier jobs of the session wait, or if this turn has processed
     /// enough topics.
     mutating func spread(
-        _ job: TopicWork.Job, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ job: TopicWork.Job, _ slot: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[slot].connection
         if topicWork.isBusy(with: connection) || (topicWork.isExhausted && !isForNamedTopics(job)) {
             topicWork.append(job, of: connection)
         } else {
             topicWork.begin(for: connection)
-            work(on: job, of: connection, ledger: ledger, &turn)
+            work(on: job, of: connection, &turn)
         }
         scheduleTopicWork(&turn)
     }
 
-    /// Like ``spread(_:_:ledger:_:)``, for checking the permissions of a session.
+    /// Like ``spread(_:_:_:)``, for checking the permissions of a session.
     mutating func spreadAccessCheck(_ slot: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[slot].connection
         let followed = sessions[slot].followings.keys.sorted()[...]
@@ -34,10 +34,10 @@ extension Shard {
     }
 
     /// Runs the queued jobs, up to the limit of one turn.
-    mutating func workOnTopics(ledger: any Ledger, _ turn: inout Turn) {
+    mutating func workOnTopics(_ turn: inout Turn) {
         topicWork.beginTurn()
         while !topicWork.isExhausted, let (connection, job) = topicWork.next() {
-            work(on: job, of: connection, ledger: ledger, &turn)
+            work(on: job, of: connection, &turn)
         }
         if topicWork.needsTurn() { turn.schedule(.topicWork, at: turn.now.monotonic + TopicWork.pause) }
     }
@@ -58,11 +58,11 @@ extension Shard {
     }
 
     private mutating func work(
-        on job: TopicWork.Job, of connection: ConnectionID, ledger: any Ledger, _ turn: inout Turn
+        on job: TopicWork.Job, of connection: ConnectionID, _ turn: inout Turn
     ) {
         var rest: TopicWork.Job? = job
         while let job = rest, let slot = sessions.index(of: connection) {
-            rest = perform(job, slot, ledger: ledger, &turn)
+            rest = perform(job, slot, &turn)
             if topicWork.isExhausted, let rest, !isForNamedTopics(rest) { break }
         }
         topicWork.end(for: connection, rest: rest)
@@ -72,15 +72,15 @@ extension Shard {
     ///
     /// - Returns: the rest of the job; nil if it is done.
     private mutating func perform(
-        _ job: TopicWork.Job, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ job: TopicWork.Job, _ slot: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         switch job {
-        case .start(let id, let last): return start(id, after: last, slot, ledger: ledger, &turn)
+        case .start(let id, let last): return start(id, after: last, slot, &turn)
         case .activate(let id):
             if tasks[id]?.filter.exact == nil { return beginActivation(id, slot, &turn) }
             activate(id, &turn)
             return nil
-        case .goOnActivating: return goOnActivating(slot, ledger: ledger, &turn)
+        case .goOnActivating: return goOnActivating(slot, &turn)
         case .unsubscribe(let filters, let reference):
             return .leave(unsubscribe(filters, reference, slot, &turn))
         case .leave(let leaving): return leave(leaving, slot, &turn)
@@ -91,11 +91,11 @@ extension Shard {
     // MARK: Subscribing
 
     private mutating func start(
-        _ id: SubscribeTask.ID, after last: TopicName?, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ id: SubscribeTask.ID, after last: TopicName?, _ slot: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         guard let task = tasks[id] else { return nil }
         if let name = task.filter.exact {
-            guard findStarts(id, in: [name], slot, ledger: ledger, &turn) != nil else { return nil }
+            guard findStarts(id, in: [name], slot, &turn) != nil else { return nil }
             return tasks[id]?.unresolved.isEmpty == true ? .activate(id) : nil
         }
         // A wildcard that starts with new messages needs nothing from the log.
@@ -103,7 +103,7 @@ extension Shard {
         let portion = topics.names.matching(task.filter, after: last, limit: topicWork.left)
         topicWork.spend(portion.count)
         tasks[id]!.isFindingStarts = portion.last != nil
-        guard findStarts(id, in: portion.names, slot, ledger: ledger, &turn) != nil else {
+        guard findStarts(id, in: portion.names, slot, &turn) != nil else {
             return nil
         }
         if let last = portion.last { return .start(id, after: last) }
@@ -126,7 +126,7 @@ extension Shard {
     }
 
     private mutating func goOnActivating(
-        _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ slot: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         let connection = sessions[slot].connection
         // Copies only the task. If the whole activation were copied, each change of its topic list would copy the list.
@@ -135,7 +135,7 @@ extension Shard {
             let portion = topics.names.matching(
                 task.filter, after: tasks.activations[connection]!.last, limit: topicWork.left)
             topicWork.spend(portion.count)
-            for topic in meet(portion.names, slot, ledger: ledger, &turn) {
+            for topic in meet(portion.names, slot, &turn) {
                 gather(topic, task, slot, &turn)
             }
             tasks.activations[connection]!.last = portion.last
@@ -195,7 +195,7 @@ extension Shard {
         }
         let cursors = found.map { (topic: topics[$0].name, cursor: summary(of: place(slot, $0), $0, for: task)) }
         let reply = Reply.subscribed(task.filter, cursors: cursors, recovered: missed == 0, missed: missed)
-        sessions[slot].pendingCount -= 1
+        sessions[slot].completeDeferredReply()
         turn.answer(reply, connection, task.reference)
         presence.subscribed(task.filter, task.presence, before: before, sessions[slot].participant, &turn)
     }
@@ -243,7 +243,7 @@ extension Shard {
         }
         guard isDone else { return .leave(leaving) }
         let connection = sessions[slot].connection
-        sessions[slot].pendingCount -= 1
+        sessions[slot].completeDeferredReply()
         for filter in leaving.filters { turn.answer(.unsubscribed(filter), connection, leaving.reference) }
         return nil
     }

@@ -2,7 +2,7 @@ import Model
 
 extension Shard {
     mutating func createTopic(
-        _ create: Command.CreateTopic, _ reference: RequestReference, _ slot: SessionIndex, ledger: any Ledger,
+        _ create: Command.CreateTopic, _ reference: RequestReference, _ slot: SessionIndex,
         _ turn: inout Turn
     ) {
         let session = sessions[slot]
@@ -20,7 +20,7 @@ extension Shard {
                     ? rule?.retention ?? settings.defaultRetention : create.retention,
                 permission: create.permission ?? rule?.permission ?? settings.defaultPermission))
         let result = ledger.createTopic(creation)
-        finishWrite(action, result, reference, slot, ledger: ledger, &turn) { .topicCreated($0) }
+        finishWrite(action, result, reference, slot, &turn) { .topicCreated($0) }
     }
 
     /// Finds a topic that is about to be used. If it does not exist, creates it, provided that a rule allows this and
@@ -28,9 +28,9 @@ extension Shard {
     ///
     /// - Throws: a refusal if the topic does not exist and was not created.
     mutating func findOrCreate(
-        _ name: TopicName, toDo action: AccessAction, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ name: TopicName, toDo action: AccessAction, _ slot: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) -> TopicIndex {
-        if let topic = find(name, ledger: ledger, &turn) { return topic }
+        if let topic = find(name, &turn) { return topic }
         let principal = sessions[slot].principal
         guard !name.isSystem, let rule = access.rule(for: name), rule.isCreatedOnUse,
             access.decides(.create, on: name, nil, for: principal) == nil,
@@ -47,30 +47,30 @@ extension Shard {
         if let refusal = access.decides(action, on: name, creation.preview, for: principal) { throw refusal }
         let result = ledger.createTopic(creation)
         // Another event loop may have created the topic first.
-        if let topic = find(name, ledger: ledger, &turn) { return topic }
+        if let topic = find(name, &turn) { return topic }
         if case .failure(let refusal) = result { throw refusal }
         throw .topicUnknown(name)
     }
 
     mutating func destroyTopic(
-        _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
     ) {
         let action = AuditedAction(.deleteTopic, on: name.text)
-        guard authorize(action, name, reference, slot, ledger: ledger, &turn) != nil else { return }
+        guard authorize(action, name, reference, slot, &turn) != nil else { return }
         let result = ledger.destroyTopic(name)
         // Its dead letters are deleted too. Otherwise, the next owner of a topic with this name could read them.
         if case .success = result, let letters = name.deadLetters { _ = ledger.destroyTopic(letters) }
-        finishWrite(action, result, reference, slot, ledger: ledger, &turn) {
+        finishWrite(action, result, reference, slot, &turn) {
             .topicDestroyed($0.name)
         }
     }
 
     mutating func changeTopic(
         _ name: TopicName, _ retention: Retention?, _ permission: PermissionMask?, _ reference: RequestReference,
-        _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ slot: SessionIndex, _ turn: inout Turn
     ) {
         let action = AuditedAction(changing: name, retention, permission)
-        guard let topic = authorize(action, name, reference, slot, ledger: ledger, &turn) else {
+        guard let topic = authorize(action, name, reference, slot, &turn) else {
             return
         }
         if retention ?? .unlimited != .unlimited, topics[topic].definition.kind == .table {
@@ -80,7 +80,7 @@ extension Shard {
             return turn.refuse(refusal, sessions[slot].connection, reference)
         }
         let result = ledger.changeTopic(name, retention: retention, permission: permission)
-        finishWrite(action, result, reference, slot, ledger: ledger, &turn) { .topicChanged($0) }
+        finishWrite(action, result, reference, slot, &turn) { .topicChanged($0) }
     }
 
     mutating func listTopics(
@@ -91,8 +91,8 @@ extension Shard {
             let refusal = Refusal.invalidMessage("\"limit\" is \(list.limit); it must be 1 to \(settings.listedTopics)")
             return turn.refuse(refusal, session.connection, reference)
         }
-        sessions[slot].pendingCount += 1
-        sessions[slot].queue.append(.list(TopicListing(list: list, reference: reference, last: list.after)))
+        sessions[slot].deferReply()
+        sessions[slot].reads.enqueue(.list(TopicListing(list: list, reference: reference, last: list.after)))
         startReads(slot, &turn)
     }
 
@@ -100,7 +100,7 @@ extension Shard {
     /// their turn.
     mutating func goOn(with listing: inout TopicListing, _ slot: SessionIndex, _ turn: inout Turn) -> Bool {
         let (list, connection) = (listing.list, sessions[slot].connection)
-        let limit = settings.namesPerTurn - sessions[slot].namesLookedAt
+        let limit = settings.namesPerTurn - sessions[slot].reads.namesChecked
         var (count, more) = (0, false)
         var (last, found) = (listing.last, listing.found)
         topics.names.forEach(from: last?.text ?? "") { name in
@@ -117,22 +117,22 @@ extension Shard {
             last = name
             return true
         }
-        sessions[slot].namesLookedAt += count
+        sessions[slot].reads.countCheckedNames(count)
         (listing.last, listing.found) = (last, found)
         guard more || count < limit else { return false }
-        sessions.endPending(of: connection)
+        sessions.completeDeferredReply(of: connection)
         turn.answer(.topics(found, more: more), connection, listing.reference)
         return true
     }
 
     mutating func describeTopic(
-        _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
     ) {
-        guard let topic = authorize(.read, name, reference, slot, ledger: ledger, &turn) else {
+        guard let topic = authorize(.read, name, reference, slot, &turn) else {
             return
         }
         let id = turn.newRead(for: .describe(sessions[slot].connection, reference))
-        sessions[slot].pendingCount += 1
+        sessions[slot].deferReply()
         turn.emit(.describe(id, topics[topic].definition))
     }
 
@@ -145,7 +145,7 @@ extension Shard {
         guard case .describe(let connection, let reference) = turn.takePurpose(of: id),
             sessions.index(of: connection) != nil
         else { return }
-        sessions.endPending(of: connection)
+        sessions.completeDeferredReply(of: connection)
         switch result {
         case .success(let description): turn.answer(.topic(description), connection, reference)
         case .failure(let refusal): turn.refuse(refusal, connection, reference)
@@ -153,16 +153,16 @@ extension Shard {
     }
 
     mutating func topicPermission(
-        _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
     ) {
-        guard let topic = authorize(.read, name, reference, slot, ledger: ledger, &turn) else {
+        guard let topic = authorize(.read, name, reference, slot, &turn) else {
             return
         }
         turn.answer(.permission(topics[topic].definition), sessions[slot].connection, reference)
     }
 
     mutating func readHistory(
-        _ history: Command.History, _ reference: RequestReference, _ slot: SessionIndex, ledger: any Ledger,
+        _ history: Command.History, _ reference: RequestReference, _ slot: SessionIndex,
         _ turn: inout Turn
     ) {
         let connection = sessions[slot].connection
@@ -176,7 +176,7 @@ extension Shard {
             return turn.refuse(refusal, connection, reference)
         }
         guard
-            let topic = authorize(.read, history.topic, reference, slot, ledger: ledger, &turn)
+            let topic = authorize(.read, history.topic, reference, slot, &turn)
         else { return }
         if history.rowsOnly, topics[topic].definition.kind != .table {
             return turn.refuse(.notATable(history.topic), connection, reference)
@@ -195,8 +195,8 @@ extension Shard {
         _ reference: RequestReference, by read: TopicRead, for purpose: ReadPurpose, _ slot: SessionIndex,
         _ turn: inout Turn
     ) {
-        sessions[slot].pendingCount += 1
-        sessions[slot].queue.append(.answer(reference, purpose, read))
+        sessions[slot].deferReply()
+        sessions[slot].reads.enqueue(.answer(reference, purpose, read))
         startReads(slot, &turn)
     }
 
@@ -204,10 +204,9 @@ extension Shard {
     /// request.
     mutating func authorize(
         _ action: AccessAction, _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex,
-        ledger: any Ledger,
         _ turn: inout Turn
     ) -> TopicIndex? {
-        switch find(name, toDo: action, slot, ledger: ledger, &turn) {
+        switch find(name, toDo: action, slot, &turn) {
         case .success(let topic): return topic
         case .failure(let refusal):
             turn.refuse(refusal, sessions[slot].connection, reference)
@@ -219,10 +218,9 @@ extension Shard {
     /// audit log.
     private mutating func authorize(
         _ action: AuditedAction, _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex,
-        ledger: any Ledger,
         _ turn: inout Turn
     ) -> TopicIndex? {
-        switch find(name, toDo: .manage, slot, ledger: ledger, &turn) {
+        switch find(name, toDo: .manage, slot, &turn) {
         case .success(let topic): return topic
         case .failure(let refusal):
             refuse(action, refusal, reference, slot, &turn)
@@ -232,10 +230,10 @@ extension Shard {
 
     /// Returns the topic if it exists and the session has the permission for this action.
     private mutating func find(
-        _ name: TopicName, toDo action: AccessAction, _ slot: SessionIndex, ledger: any Ledger, _ turn: inout Turn
+        _ name: TopicName, toDo action: AccessAction, _ slot: SessionIndex, _ turn: inout Turn
     ) -> Result<TopicIndex, Refusal> {
         let principal = sessions[slot].principal
-        guard let topic = find(name, ledger: ledger, &turn), let state = topics[ifKnown: topic] else {
+        guard let topic = find(name, &turn), let state = topics[ifKnown: topic] else {
             return .failure(access.refusalOfMissing(name, action, for: principal))
         }
         let definition = action == .read ? readDefinition(of: state) : state.definition
@@ -272,8 +270,7 @@ extension Shard {
     /// Records the action in the audit log, and sends the reply when the write is on disk.
     private mutating func finishWrite(
         _ action: AuditedAction, _ result: Result<TopicWrite, Refusal>, _ reference: RequestReference,
-        _ slot: SessionIndex,
-        ledger: any Ledger, _ turn: inout Turn, reply: (TopicDefinition) -> Reply
+        _ slot: SessionIndex, _ turn: inout Turn, reply: (TopicDefinition) -> Reply
     ) {
         let connection = sessions[slot].connection
         switch result {
@@ -282,7 +279,7 @@ extension Shard {
             // Recorded now and not with the reply, because the topic changes even if the client disconnects before the
             // reply.
             record(action, slot, &turn)
-            sessions[slot].pendingCount += 1
+            sessions[slot].deferReply()
             awaitDurability(
                 .stored, write.sequence, .reply(reply(write.definition)), connection, reference, &turn)
         }

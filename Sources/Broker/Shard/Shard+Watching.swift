@@ -456,7 +456,7 @@ extension Shard {
 
     /// Reports the messages that a slow session receives from the log, and those that are missing there.
     mutating func trace(
-        _ items: ArraySlice<Sequenced>, _ gaps: [Gap] = [], fromLogTo slot: SessionIndex, _ topic: TopicIndex,
+        _ items: some Collection<Sequenced>, _ gaps: [Gap] = [], fromLogTo slot: SessionIndex, _ topic: TopicIndex,
         _ turn: inout Turn
     ) {
         guard let name = topics[ifKnown: topic]?.name, let following = sessions[slot].followings[topic] else { return }

@@ -12,6 +12,8 @@ import Model
 package struct Shard {
     let settings: ShardSettings
     let place: ShardPlace
+    /// Sequences what this loop's clients publish, and has the loop's mailbox.
+    let ledger: any Ledger
     private(set) var access: AccessPolicy
     var sessions = Sessions()
     var topics: Topics
@@ -96,14 +98,15 @@ package struct Shard {
     ///   - deliveredThrough: the last local sequence number before the loop's mailbox begins. Everything up to it is on
     ///     disk.
     package init(
-        settings: ShardSettings = ShardSettings(), access: AccessPolicy, place: ShardPlace = ShardPlace(),
-        topics: [TopicDefinition] = [],
-        heads: [TopicName: Cursor] = [:], deliveredThrough: UInt64 = 0
+        settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
+        place: ShardPlace = ShardPlace(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
+        deliveredThrough: UInt64 = 0
     ) {
         precondition(settings.catchUpsPerConnection > 0, "a connection must be able to catch up")
         precondition(settings.pageMessages > 0 && settings.historyMessages > 0, "a page must be able to hold a message")
         self.settings = settings
         self.access = access
+        self.ledger = ledger
         self.place = place
         self.topics = Topics(deliveredThrough: deliveredThrough)
         presence = Presence(settings: settings)
@@ -125,7 +128,7 @@ package struct Shard {
         access.decides(action, on: name, nil, for: principal)
     }
 
-    /// When ``advance(to:ledger:into:)`` must be called next.
+    /// When ``advance(to:into:)`` must be called next.
     package var nextDeadline: MonotonicTime { agenda.nextDeadline }
 
     /// How many connections of this loop follow a topic.
@@ -222,7 +225,7 @@ package struct Shard {
     package mutating func sent(at now: Now) { counters.latencies.sent(at: now) }
 
     /// Does everything that is due.
-    package mutating func advance(to now: Now, ledger: any Ledger, into effects: inout [ShardEffect]) {
+    package mutating func advance(to now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         for deadline in turn.takeDue() {
@@ -230,7 +233,7 @@ package struct Shard {
             case .acknowledgements: expireAcknowledgements(&turn)
             case .cursorNotice(let connection, let topic): noticeIsDue(connection, topic, &turn)
             case .token(let connection): tokenIsDue(connection, &turn)
-            case .interest(let id): interestConfirmed(id, ledger: ledger, &turn)
+            case .interest(let id): interestConfirmed(id, &turn)
             case .holdEnd(let connection): pacing.holdEnds(connection, &turn)
             case .excessLimit(let connection):
                 if pacing.limitExcess(connection, &turn) { counters.excesses += 1 }
@@ -241,8 +244,8 @@ package struct Shard {
             case .figures: figures.ask(&turn)
             case .expiry(let time): expire(at: time, &turn)
             case .cutOff(let node): endCutOffRequests(at: node, &turn)
-            case .topicWork: workOnTopics(ledger: ledger, &turn)
-            case .groups: groupsAreDue(ledger: ledger, &turn)
+            case .topicWork: workOnTopics(&turn)
+            case .groups: groupsAreDue(&turn)
             case .traces: tracesAreDue(&turn)
             case .traceOrders: traceOrdersAreDue(&turn)
             case .receipts: receiptsAreDue(&turn)
@@ -264,7 +267,7 @@ package struct Shard {
         case .announcement(let announcement): turn.schedule(.interest(announcement), at: .zero)
         case .reply(let reply):
             guard let slot = sessions.index(of: entry.connection) else { return }
-            sessions[slot].pendingCount -= 1
+            sessions[slot].completeDeferredReply()
             if case .published(_, _, let level) = reply, entry.reference.wantsReply {
                 counters.latencies.noteAcknowledgement(level, since: entry.begin)
             }
@@ -286,7 +289,7 @@ package struct Shard {
             for task in interests.failed(announcement) { abandon(task, refusal, &turn) }
         case .reply:
             guard let slot = sessions.index(of: entry.connection) else { return }
-            sessions[slot].pendingCount -= 1
+            sessions[slot].completeDeferredReply()
             turn.refuse(refusal, entry.connection, entry.reference)
         }
     }

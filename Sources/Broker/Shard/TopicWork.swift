@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// Jobs that affect many topics, spread over several turns of the event loop.
@@ -53,8 +54,8 @@ struct TopicWork {
     /// Whether the next turn is scheduled.
     private var isScheduled = false
     /// The waiting jobs of each session. A running job is not in here, but its session is.
-    private var jobs: [ConnectionID: Line<Job>] = [:]
-    private var turns = Line<ConnectionID>()
+    private var jobs: [ConnectionID: Deque<Job>] = [:]
+    private var turns = Deque<ConnectionID>()
 
     init(topicsPerTurn: Int) {
         precondition(topicsPerTurn > 0, "a turn must be able to look at a topic")
@@ -85,7 +86,7 @@ struct TopicWork {
     /// Queues a job after the others of its session.
     mutating func append(_ job: Job, of connection: ConnectionID) {
         if jobs[connection] == nil { turns.append(connection) }
-        jobs[connection, default: Line()].append(job)
+        jobs[connection, default: Deque()].append(job)
     }
 
     /// Queues a check of what a session may read.
@@ -99,13 +100,13 @@ struct TopicWork {
         if case .checkAccess(let check)? = jobs[connection]?.first, !check.offersTopics {
             _ = jobs[connection]!.popFirst()
         }
-        jobs[connection, default: Line()].prepend(.checkAccess(AccessCheck(followed: followed, offersTopics: false)))
+        jobs[connection, default: Deque()].prepend(.checkAccess(AccessCheck(followed: followed, offersTopics: false)))
         if case .checkAccess(let check)? = jobs[connection]!.last, check.offersTopics, check.last == nil { return }
         jobs[connection]!.append(.checkAccess(AccessCheck(followed: [])))
     }
 
     /// Called before a job runs without having been queued.
-    mutating func begin(for connection: ConnectionID) { jobs[connection] = Line() }
+    mutating func begin(for connection: ConnectionID) { jobs[connection] = Deque() }
 
     /// Removes and returns the next job of the session whose turn it is.
     mutating func next() -> (connection: ConnectionID, job: Job)? {

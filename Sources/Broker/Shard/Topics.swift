@@ -96,13 +96,7 @@ package struct Topics {
     }
 
     /// Counts a new reader of the log. The most recent messages are kept while there is a reader.
-    package mutating func addReader(of topic: TopicIndex) {
-        if self[topic].readerCount == 0 { self[topic].recent.begin(after: deliveredThrough) }
-        self[topic].readerCount += 1
-    }
+    package mutating func addReader(of topic: TopicIndex) { self[topic].recent.addReader(after: deliveredThrough) }
 
-    package mutating func removeReader(of topic: TopicIndex) {
-        self[topic].readerCount -= 1
-        if self[topic].readerCount == 0 { self[topic].recent.end() }
-    }
+    package mutating func removeReader(of topic: TopicIndex) { self[topic].recent.removeReader() }
 }

@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// The message ids of the duplicate window, to recognize messages that are published twice. Bounded by age and number.
@@ -16,7 +17,7 @@ struct MessageIDCache {
     private let settings: SequencerSettings
     private var messages: [RepeatKey: Known] = [:]
     /// The keys in order of arrival. If a key arrived again later, its older entry is ignored.
-    private var order: ArraySlice<(key: RepeatKey, arrival: HybridTime)> = []
+    private var order = Deque<(key: RepeatKey, arrival: HybridTime)>()
     /// The arrival time of the last id that was dropped early because the cache was full; nil for none.
     private var lastEviction: HybridTime?
 
@@ -73,7 +74,5 @@ struct MessageIDCache {
     private mutating func forget(_ oldest: (key: RepeatKey, arrival: HybridTime)) {
         if messages[oldest.key]?.arrival == oldest.arrival { messages[oldest.key] = nil }
         order.removeFirst()
-        // Removing elements from a slice frees no memory, so copy it from time to time.
-        if order.startIndex > 4_096, order.startIndex > order.count { order = ArraySlice(Array(order)) }
     }
 }

@@ -87,7 +87,7 @@ package final class FrontLoop {
         compressor = FrameCompressor(threshold: settings.compressionThreshold)
         ledger = start.ledger
         shard = Shard(
-            settings: shardSettings, access: access, place: start.place, topics: start.topics, heads: start.heads,
+            settings: shardSettings, access: access, ledger: ledger, place: start.place, topics: start.topics, heads: start.heads,
             deliveredThrough: start.deliveredThrough)
         sessionPrefix = base64URLEncode((0..<7).map { _ in UInt8.random(in: 0...255) }) + "."
     }
@@ -171,7 +171,7 @@ package final class FrontLoop {
     }
 
     func receive(_ requests: [(connection: ConnectionID, request: Request)]) {
-        shard.receive(requests, ledger: ledger, at: settings.clock(), into: &effects)
+        shard.receive(requests, at: settings.clock(), into: &effects)
         // Messages that these requests published are in this loop's own mailbox now. Deliver them without waiting for a
         // wakeup.
         deliver()
@@ -235,7 +235,7 @@ package final class FrontLoop {
     }
 
     func page(_ id: ReadID, _ result: Result<TopicPage, Refusal>) {
-        shard.page(id, result, ledger: ledger, at: settings.clock(), into: &effects)
+        shard.page(id, result, at: settings.clock(), into: &effects)
         executeEffects()
     }
 
@@ -248,10 +248,10 @@ package final class FrontLoop {
         switch result {
         case .success(let chunk):
             if chunk.end != nil { queries[id] = nil }
-            shard.queried(id, chunk, ledger: ledger, at: settings.clock(), into: &effects)
+            shard.queried(id, chunk, at: settings.clock(), into: &effects)
         case .failure(let refusal):
             queries[id] = nil
-            shard.queryRefused(id, refusal, ledger: ledger, at: settings.clock(), into: &effects)
+            shard.queryRefused(id, refusal, at: settings.clock(), into: &effects)
         }
         executeEffects()
     }
@@ -262,7 +262,7 @@ package final class FrontLoop {
     }
 
     func interestConfirmed(_ id: InterestID) {
-        shard.interestConfirmed(id, ledger: ledger, at: settings.clock(), into: &effects)
+        shard.interestConfirmed(id, at: settings.clock(), into: &effects)
         executeEffects()
     }
 
@@ -355,7 +355,7 @@ package final class FrontLoop {
 
     private func advance() {
         wakeUp = nil
-        shard.advance(to: settings.clock(), ledger: ledger, into: &effects)
+        shard.advance(to: settings.clock(), into: &effects)
         executeEffects()
     }
 

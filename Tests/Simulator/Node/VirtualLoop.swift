@@ -36,7 +36,7 @@ final class VirtualLoop {
         // A very low limit, so that a wildcard subscription for two topics needs several turns.
         settings.topicsPerTurn = 1
         shard = Shard(
-            settings: settings, access: .standard,
+            settings: settings, access: .standard, ledger: ledger,
             place: ShardPlace(
                 origin: process.identity.origin, loop: index, loops: process.node.settings.loops), topics: topics,
             heads: heads, deliveredThrough: sequencer.sequence)
@@ -92,7 +92,7 @@ final class VirtualLoop {
     }
 
     func receive(_ requests: [Request], from connection: ConnectionID) {
-        shard.receive(requests.map { (connection, $0) }, ledger: ledger, at: now, into: &effects)
+        shard.receive(requests.map { (connection, $0) }, at: now, into: &effects)
         deliver()
     }
 
@@ -120,7 +120,7 @@ final class VirtualLoop {
 
     func interestConfirmed(_ number: UInt64) {
         guard let id = interests.removeValue(forKey: number) else { return }
-        afterEffects { $0.shard.interestConfirmed(id, ledger: $0.ledger, at: $0.now, into: &$0.effects) }
+        afterEffects { $0.shard.interestConfirmed(id, at: $0.now, into: &$0.effects) }
     }
 
     func presenceChanged(_ events: [PresenceEvent]) {
@@ -180,7 +180,7 @@ final class VirtualLoop {
         world.at(deadline) { [weak self] in
             guard let self, process.isRunning, deadlineAt == deadline else { return }
             deadlineAt = .distantFuture
-            shard.advance(to: now, ledger: ledger, into: &effects)
+            shard.advance(to: now, into: &effects)
             runEffects()
         }
     }
@@ -238,7 +238,7 @@ final class VirtualLoop {
         case .read(let id, let read):
             process.disk.read(read) { [weak self] page in
                 guard let self else { return }
-                shard.page(id, .success(page), ledger: ledger, at: now, into: &effects)
+                shard.page(id, .success(page), at: now, into: &effects)
                 runEffects()
             }
         case .describe(let id, _):
@@ -246,7 +246,7 @@ final class VirtualLoop {
         case .query(let id, _):
             afterEffects {
                 $0.shard.queryRefused(
-                    id, .notSupported("not simulated"), ledger: $0.ledger, at: $0.now, into: &$0.effects)
+                    id, .notSupported("not simulated"), at: $0.now, into: &$0.effects)
             }
         case .resumeQuery, .cancelQuery: break
         case .report(let id):

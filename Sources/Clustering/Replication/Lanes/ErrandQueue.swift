@@ -1,8 +1,9 @@
+import DequeModule
 import Model
 
 /// Errands that wait for room in a lane's window. They are sent before records.
 package struct ErrandQueue {
-    private var parcels: [ErrandParcel] = []
+    private var parcels = Deque<ErrandParcel>()
     private var bytes = 0
 
     package init() {}
@@ -17,19 +18,15 @@ package struct ErrandQueue {
 
     /// Moves errands into a frame while it has room.
     package mutating func fill(_ body: inout FrameBody) {
-        var taken = 0
-        for parcel in parcels {
-            guard !body.isFull else { break }
+        while !body.isFull, let parcel = parcels.popFirst() {
             body.append(parcel)
             bytes -= parcel.bytes.count
-            taken += 1
         }
-        parcels.removeFirst(taken)
     }
 
     /// Removes and returns the errands that may return to their senders.
     package mutating func recall() -> [ErrandParcel] {
-        let recalled = parcels.filter { $0.recall != .never }
+        let recalled: [ErrandParcel] = parcels.filter { $0.recall != .never }
         parcels.removeAll { $0.recall != .never }
         bytes -= recalled.reduce(0) { $0 + $1.bytes.count }
         return recalled

@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// Selects which of this node's own records a peer gets next. They come from memory if the peer is almost up to date,
@@ -20,8 +21,7 @@ package struct RecordPush {
     /// All own records up to this local sequence number were sent.
     package private(set) var through: UInt64 = 0
     /// Items that were read but not sent yet.
-    private var prepared: [LaneItem] = []
-    private var preparedFirst = 0
+    private var prepared = Deque<LaneItem>()
     /// The value of ``through`` once all of `prepared` is sent.
     private var preparedThrough: UInt64 = 0
     /// How many reads were running when the push restarted. Their results are ignored.
@@ -67,8 +67,6 @@ package struct RecordPush {
     }
 
     private mutating func dropPrepared(of origin: Origin) {
-        prepared.removeFirst(preparedFirst)
-        preparedFirst = 0
         prepared.removeAll { item in
             switch item {
             case .record(let record): record.origin == origin && record.position > 0
@@ -84,18 +82,16 @@ package struct RecordPush {
     ///
     /// - Returns: whether all own records up to ``through`` are sent and the frame is still empty.
     package mutating func fill(_ body: inout FrameBody, from tail: RecordTail, interest: inout PeerInterest) -> Bool {
-        while !body.isFull, preparedFirst < prepared.count {
-            let item = prepared[preparedFirst]
+        while !body.isFull, let item = prepared.first {
             guard item.needs <= body.version else {
                 isOutdated = true
                 return false
             }
             body.append(item)
-            preparedFirst += 1
+            prepared.removeFirst()
         }
-        guard preparedFirst == prepared.count else { return false }
-        prepared.removeAll()
-        preparedFirst = 0
+        guard prepared.isEmpty else { return false }
+        prepared = []  // Releases the memory.
         // Advance only after everything is sent. Otherwise, a peer that has synced only a part would count as having
         // all of it.
         through = max(through, preparedThrough)

@@ -1,10 +1,10 @@
+import DequeModule
 import Model
 
 /// This node's newest own records in memory, for peers that are almost up to date. When they exceed a size limit, the
 /// oldest ones are removed.
 package struct RecordTail {
-    private var records: [Sequenced] = []
-    private var first = 0
+    private var records = Deque<Sequenced>()
     private var bytes = 0
     private let limit: Int
     /// How many records were removed.
@@ -24,42 +24,37 @@ package struct RecordTail {
     }
 
     /// The index that the next record will have.
-    package var end: Int { base + records.count - first }
+    package var end: Int { base + records.count }
 
-    package subscript(index: Int) -> Sequenced { records[first + index - base] }
+    package subscript(index: Int) -> Sequenced { records[index - base] }
 
     package mutating func append(_ record: Sequenced) {
         records.append(record)
         lastSequence = record.sequence
         bytes += Self.cost(of: record.record)
-        while bytes > limit, records.count - first > 1 { dropFirst() }
+        while bytes > limit, records.count > 1 { dropFirst() }
     }
 
     /// The index of the first record with at least this local sequence number; nil if such records were removed
     /// already.
     package func index(from sequence: UInt64) -> Int? {
         guard sequence >= coveredFrom else { return nil }
-        var low = first
+        var low = 0
         var high = records.count
         while low < high {
             let middle = (low + high) / 2
             if records[middle].sequence < sequence { low = middle + 1 } else { high = middle }
         }
-        return base + low - first
+        return base + low
     }
 
     private mutating func dropFirst() {
-        let record = records[first]
+        let record = records.removeFirst()
         bytes -= Self.cost(of: record.record)
         coveredFrom = record.sequence + 1
         let slot = Int(record.record.slot.index)
         positionsBefore[slot] = max(positionsBefore[slot], record.record.position)
-        first += 1
         base += 1
-        if first > 4_096, first > records.count / 2 {
-            records.removeFirst(first)
-            first = 0
-        }
     }
 
     /// The approximate size of a record in memory, in bytes.

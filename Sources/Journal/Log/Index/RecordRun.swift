@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// Records in ascending local sequence. Old ones can be removed from the front.
@@ -6,15 +7,14 @@ struct RecordRun: Sendable {
     static let overhead = 256
 
     // Stored without the other fields of `Sequenced`, which need much more memory.
-    private var storage: [(sequence: UInt64, record: Record)] = []
-    private var first = 0
+    private var storage = Deque<(sequence: UInt64, record: Record)>()
     private(set) var bytes = 0
 
-    var count: Int { storage.count - first }
-    var oldest: UInt64? { count == 0 ? nil : storage[first].sequence }
+    var count: Int { storage.count }
+    var oldest: UInt64? { storage.first?.sequence }
 
     subscript(index: Int) -> Sequenced {
-        Sequenced(sequence: storage[first + index].sequence, record: storage[first + index].record)
+        Sequenced(sequence: storage[index].sequence, record: storage[index].record)
     }
 
     static func cost(of record: Record) -> Int { overhead + record.payloadCount }
@@ -26,14 +26,9 @@ struct RecordRun: Sendable {
 
     /// Removes the oldest record. Returns its sequence and the bytes that it used.
     mutating func removeFirst() -> (sequence: UInt64, cost: Int) {
-        let (sequence, record) = storage[first]
+        let (sequence, record) = storage.removeFirst()
         let cost = Self.cost(of: record)
-        first += 1
         bytes -= cost
-        if first > 64, first * 2 > storage.count {
-            storage.removeFirst(first)
-            first = 0
-        }
         return (sequence, cost)
     }
 
@@ -43,13 +38,13 @@ struct RecordRun: Sendable {
         var high = count
         while low < high {
             let middle = (low + high) / 2
-            if storage[first + middle].sequence >= sequence { high = middle } else { low = middle + 1 }
+            if storage[middle].sequence >= sequence { high = middle } else { low = middle + 1 }
         }
         return low
     }
 
     func record(at sequence: UInt64) -> Sequenced? {
         let index = firstIndex(from: sequence)
-        return index < count && storage[first + index].sequence == sequence ? self[index] : nil
+        return index < count && storage[index].sequence == sequence ? self[index] : nil
     }
 }

@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// The sending side of the connection to one peer: a nanomsg `NN_PUSH` socket, the encryption, and the queue. Used by
@@ -185,10 +186,9 @@ final class BusLane {
 private struct FrameQueue {
     /// Total size of the queued frames in bytes, before encryption.
     private(set) var bytes = 0
-    private var frames: [[UInt8]] = []
-    private var head = 0
+    private var frames = Deque<[UInt8]>()
 
-    var isEmpty: Bool { head == frames.count }
+    var isEmpty: Bool { frames.isEmpty }
 
     mutating func append(_ frame: [UInt8]) {
         bytes += frame.count
@@ -196,18 +196,8 @@ private struct FrameQueue {
     }
 
     mutating func popFirst() -> [UInt8]? {
-        guard head < frames.count else { return nil }
-        let frame = frames[head]
-        frames[head] = []
-        head += 1
+        guard let frame = frames.popFirst() else { return nil }
         bytes -= frame.count
-        if head == frames.count {
-            frames.removeAll(keepingCapacity: true)
-            head = 0
-        } else if head >= 1024, head * 2 >= frames.count {
-            frames.removeFirst(head)
-            head = 0
-        }
         return frame
     }
 }

@@ -1,0 +1,46 @@
+import DequeModule
+import Model
+
+/// The most recent messages of a topic. The log is always a little behind the live stream, so a subscriber that catches
+/// up gets its last messages from here.
+///
+/// The buffer is empty unless a session or a queue group reads the topic from the log.
+package struct CatchUpBuffer {
+    private var readerCount = 0
+    /// The buffer has all messages of the topic after this local sequence number.
+    private var floor: UInt64 = 0
+    private var messages = Deque<Sequenced>()
+    private var bytes = 0
+
+    package init() {}
+
+    /// Counts a new reader. The first one starts the buffer after this local sequence number.
+    package mutating func addReader(after sequence: UInt64) {
+        if readerCount == 0 { floor = sequence }
+        readerCount += 1
+    }
+
+    /// Counts a reader that has left. The last one empties the buffer.
+    package mutating func removeReader() {
+        readerCount -= 1
+        if readerCount == 0 { self = CatchUpBuffer() }
+    }
+
+    /// Adds a message if there is a reader. Drops the oldest messages above the limits of the settings.
+    package mutating func append(_ item: Sequenced, within settings: ShardSettings) {
+        guard readerCount > 0 else { return }
+        messages.append(item)
+        bytes += item.record.payloadCount
+        while messages.count > settings.recentMessages || bytes > settings.recentBytes,
+            let oldest = messages.popFirst()
+        {
+            bytes -= oldest.record.payloadCount
+            floor = oldest.sequence
+        }
+    }
+
+    /// Returns the messages after a local sequence number; nil if some of them were dropped.
+    package func after(_ sequence: UInt64) -> Deque<Sequenced>.SubSequence? {
+        sequence >= floor ? messages.drop { $0.sequence <= sequence } : nil
+    }
+}

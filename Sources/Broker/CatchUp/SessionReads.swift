@@ -1,0 +1,33 @@
+import DequeModule
+
+/// The reads of one session. Only a few run at a time, so that one client cannot occupy the log.
+///
+/// The queue has at most one job for each topic that the session follows or subscribes to, and one for each pending
+/// request.
+package struct SessionReads<Job> {
+    private var waiting = Deque<Job>()
+    private var runningCount = 0
+    /// How many topic names the session has checked for its lists since it last let other sessions run.
+    package private(set) var namesChecked = 0
+
+    package init() {}
+
+    package mutating func enqueue(_ job: Job) { waiting.append(job) }
+
+    /// Removes and returns the oldest job; nil if there is none, or if `limit` reads are running.
+    package mutating func dequeue(limit: Int) -> Job? { runningCount < limit ? waiting.popFirst() : nil }
+
+    /// Returns an unfinished job to the front of the queue.
+    package mutating func requeue(_ job: Job) { waiting.prepend(job) }
+
+    /// Counts a read that was sent to the log.
+    package mutating func readStarted() { runningCount += 1 }
+
+    /// Counts a read that the log has answered.
+    package mutating func readEnded() { runningCount -= 1 }
+
+    package mutating func countCheckedNames(_ count: Int) { namesChecked += count }
+
+    /// Called when the other sessions have had their turn.
+    package mutating func resetCheckedNames() { namesChecked = 0 }
+}

@@ -1,0 +1,86 @@
+import Model
+
+/// The subscriptions of one event loop that are being set up.
+struct SubscribeTasks {
+    private var tasks: [SubscribeTask.ID: SubscribeTask] = [:]
+    /// Wildcard subscriptions that are being activated, at most one for each session.
+    var activations: [ConnectionID: WildcardActivation] = [:]
+
+    subscript(id: SubscribeTask.ID) -> SubscribeTask? {
+        _read { yield tasks[id] }
+        _modify { yield &tasks[id] }
+    }
+
+    mutating func remove(_ id: SubscribeTask.ID) -> SubscribeTask? { tasks.removeValue(forKey: id) }
+}
+
+/// One filter of a subscribe command that is being set up.
+package struct SubscribeTask {
+    package typealias ID = UInt64
+
+    let connection: ConnectionID
+    let reference: RequestReference
+    let filter: TopicFilter
+    var selector: Selector
+    let since: Command.Since?
+    let snapshot: Bool?
+    let presence: Command.PresenceWish
+    let responds: Bool
+    let group: Command.GroupWish?
+    let holdsInterest: Bool
+    /// Whether a majority of the nodes knows the queue group.
+    var isGroupRecorded = false
+    /// Whether the connection was announced as a responder or group member, or is neither.
+    var isAnnounced: Bool
+    /// The announcement that must be confirmed first; nil if there is none.
+    var interest: InterestID?
+    /// The topics whose start position is still being looked up, with their generations.
+    var unresolved: [TopicName: UInt32] = [:]
+    /// Whether the search for topics that match the wildcard is still running.
+    var isFindingStarts = false
+    /// The start positions that were found.
+    var resolved: [TopicName: (generation: UInt32, page: TopicPage)] = [:]
+
+    /// The start position that was found for a topic; nil if the topic was created later.
+    func resolvedPage(of topic: TopicDefinition) -> TopicPage? {
+        guard let found = resolved[topic.name], found.generation == topic.generation else { return nil }
+        return found.page
+    }
+
+    /// Whether the subscription starts with the current rows of a table.
+    func isSnapshot(_ topic: TopicDefinition) -> Bool {
+        topic.kind == .table && since == nil && snapshot == true
+    }
+
+    /// Where the subscription starts in a topic; nil to receive only new messages.
+    func start(of topic: TopicDefinition) -> ReadStart? {
+        isSnapshot(topic) ? .beginning : start(of: topic.name)
+    }
+
+    /// The start that the client asked for in a topic. If the client sent cursors but none for this topic, it has seen
+    /// none of the topic's messages.
+    func start(of topic: TopicName) -> ReadStart? {
+        switch since {
+        case nil: nil
+        case .start(let start): start
+        case .cursors(let cursors): .cursor(cursors[topic] ?? Cursor())
+        case .recent(let cursors, let time): cursors[topic].map(ReadStart.cursor) ?? .time(time)
+        }
+    }
+
+    /// The number of cursor entries that the session must store until the subscription is active.
+    var placeCount: Int { filter.exact == nil ? places?.placeCount ?? 0 : 0 }
+
+    /// The client's cursors; nil if it gave one start for all topics.
+    var places: [TopicName: Cursor]? {
+        switch since {
+        case nil, .start: nil
+        case .cursors(let cursors), .recent(let cursors, _): cursors
+        }
+    }
+}
+
+extension [TopicName: Cursor] {
+    /// The number of entries that count towards the limit: one for each topic and one for each partition.
+    var placeCount: Int { values.reduce(count) { $0 + $1.entryCount } }
+}

@@ -1,0 +1,65 @@
+import Broker
+import Model
+import Testing
+
+@Suite("The reads of a session")
+struct SessionReadsTests {
+    @Test("start in order, and wait while the limit is reached")
+    func limit() {
+        var reads = SessionReads<String>()
+        for job in ["a", "b", "c"] { reads.enqueue(job) }
+        var started: [String] = []
+        while let job = reads.dequeue(limit: 2) {
+            reads.readStarted()
+            started.append(job)
+        }
+        #expect(started == ["a", "b"])
+        reads.readEnded()
+        reads.requeue("rest of a")
+        let next = (0..<3).map { _ in reads.dequeue(limit: 2) }
+        #expect(next == ["rest of a", "c", nil])
+    }
+}
+
+@Suite("A catch-up buffer")
+struct CatchUpBufferTests {
+    private func append(_ sequences: ClosedRange<UInt64>, to buffer: inout CatchUpBuffer, size: Int = 1) throws {
+        var settings = ShardSettings()
+        (settings.recentMessages, settings.recentBytes) = (3, 100)
+        for sequence in sequences {
+            let message = Message(
+                topic: try TopicName("a"), generation: 1, offset: sequence, event: "", key: nil, publisher: "",
+                source: "", messageID: nil, expiry: nil, payload: [UInt8](repeating: 49, count: size))
+            let record = Record(
+                origin: TestLedger.origin(1), slot: .system, position: 0, time: .zero, seen: 0, body: .message(message))
+            buffer.append(Sequenced(sequence: sequence, record: record), within: settings)
+        }
+    }
+
+    @Test("has the messages since its first reader came, until the last one leaves")
+    func readers() throws {
+        var buffer = CatchUpBuffer()
+        try append(1...2, to: &buffer)
+        buffer.addReader(after: 2)
+        try append(3...4, to: &buffer)
+        buffer.addReader(after: 4)
+        buffer.removeReader()
+        #expect(buffer.after(1) == nil)
+        #expect(buffer.after(2)?.map(\.sequence) == [3, 4])
+        buffer.removeReader()
+        buffer.addReader(after: 4)
+        #expect(buffer.after(3) == nil)
+    }
+
+    @Test("sends a reader back to the log if its limits have dropped a message")
+    func limits() throws {
+        var buffer = CatchUpBuffer()
+        buffer.addReader(after: 0)
+        try append(1...4, to: &buffer)
+        #expect(buffer.after(0) == nil)
+        #expect(buffer.after(1)?.map(\.sequence) == [2, 3, 4])
+        try append(5...5, to: &buffer, size: 101)
+        #expect(buffer.after(4) == nil)
+        #expect(buffer.after(5)?.isEmpty == true)
+    }
+}
