@@ -54,9 +54,9 @@ package struct ControlPlane {
         /// An event loop asks to be told when every reachable member has received all earlier announcements.
         case confirmAnnouncements(loop: Int, id: UInt64)
         /// An event loop sends a message to an event loop of a peer.
-        case errand(ErrandParcel)
+        case peerMessage(Envelope)
         /// An event loop has started and needs the list of peers.
-        case tellPeers
+        case reportLivingPeers
         /// Whether the disk accepts records.
         case accepting(Bool)
         /// The node is shutting down normally. It remains a member.
@@ -134,8 +134,8 @@ package struct ControlPlane {
         case .presence(let changes): replication.announced(changes, in: &turn)
         case .confirmAnnouncements(let loop, let id):
             replication.confirmAnnouncements(loop: loop, id: id, in: &turn)
-        case .errand(let parcel): replication.carry(parcel, in: &turn)
-        case .tellPeers: toldPeers = nil
+        case .peerMessage(let envelope): replication.route(envelope, in: &turn)
+        case .reportLivingPeers: toldPeers = nil
         case .accepting(let isAccepting): replication.isAccepting = isAccepting
         case .stopping: membership.announceAway(at: now, into: &membershipEffects)
         case .leaving: isLeaving = true
@@ -150,7 +150,7 @@ package struct ControlPlane {
     }
 
     /// Tells the event loops which peers are alive, if that has changed.
-    private mutating func tellPeers(into effects: inout [Effect]) {
+    private mutating func reportLivingPeers(into effects: inout [Effect]) {
         guard toldPeers != replication.peersVersion else { return }
         toldPeers = replication.peersVersion
         effects.append(.peers(replication.livingPeers))
@@ -184,7 +184,7 @@ package struct ControlPlane {
         }
         membershipEffects.removeAll(keepingCapacity: true)
         // Event loops must know which peers are unreachable before undelivered messages return to them.
-        tellPeers(into: &effects)
+        reportLivingPeers(into: &effects)
         for effect in turn.effects {
             guard case .presence(let shifts) = effect else {
                 effects.append(.replication(effect))

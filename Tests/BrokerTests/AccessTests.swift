@@ -18,7 +18,7 @@ struct AccessPolicyTests {
     private func allows(
         _ action: AccessAction, _ name: String, _ principal: Principal, mask: PermissionMask = .standard
     ) -> Bool {
-        policy.decides(action, on: topic(name), definition(name, mask), for: principal) == nil
+        policy.refusal(of: action, on: topic(name), definition(name, mask), for: principal) == nil
     }
 
     @Test("wants a role that grants the action on the topic")
@@ -38,7 +38,7 @@ struct AccessPolicyTests {
         #expect(throws: TopicNameError.self) { try PersonalFilter("user/#/{sub}") }
         let policy = AccessPolicy(roles: ["user": [Grant([.read], on: [], personal: [own])]])
         func mayRead(_ name: String, _ user: String) -> Bool {
-            policy.decides(.read, on: topic(name), nil, for: Principal(user: user, roles: ["user"])) == nil
+            policy.refusal(of: .read, on: topic(name), nil, for: Principal(user: user, roles: ["user"])) == nil
         }
         #expect(mayRead("user/ann", "ann") && mayRead("user/ann/inbox/new", "ann"))
         #expect(!mayRead("user/bob", "ann") && !mayRead("users/ann", "ann") && !mayRead("user/anna", "ann"))
@@ -55,7 +55,7 @@ struct AccessPolicyTests {
         let letters = try #require(try PersonalFilter("$dead/{sub}/#"))
         func mayRead(_ name: String, _ user: String, _ filter: PersonalFilter) -> Bool {
             let policy = AccessPolicy(roles: ["user": [Grant([.read], on: [], personal: [filter])]])
-            return policy.decides(.read, on: topic(name), nil, for: Principal(user: user, roles: ["user"])) == nil
+            return policy.refusal(of: .read, on: topic(name), nil, for: Principal(user: user, roles: ["user"])) == nil
         }
         #expect(!mayRead("$other/ann/x", "ann", own) && !mayRead("$other/x", "$other", own))
         // Users who can read a topic can also read its dead letters.
@@ -69,7 +69,7 @@ struct AccessPolicyTests {
         let filters = try ["{sub}/#", "+/{sub}", "$own/{sub}"].map { try #require(try PersonalFilter($0)) }
         let policy = AccessPolicy(roles: ["user": [Grant([.read], on: [], personal: filters)]])
         func mayRead(_ name: String, _ user: String) -> Bool {
-            policy.decides(.read, on: topic(name), nil, for: Principal(user: user, roles: ["user"])) == nil
+            policy.refusal(of: .read, on: topic(name), nil, for: Principal(user: user, roles: ["user"])) == nil
         }
         #expect(mayRead("ann/inbox", "ann") && mayRead("news/ann", "ann") && mayRead("$own/ann", "ann"))
         #expect(!mayRead("$dead/news", "$dead") && !mayRead("$groups", "$groups") && !mayRead("$other/ann", "ann"))
@@ -113,7 +113,7 @@ struct AccessPolicyTests {
     @Test("asks an anonymous user to authenticate")
     func anonymous() {
         let nobody = Principal(user: "", roles: [])
-        #expect(policy.decides(.read, on: topic("t"), nil, for: nobody) == .authenticationRequired)
+        #expect(policy.refusal(of: .read, on: topic("t"), nil, for: nobody) == .authenticationRequired)
     }
 }
 

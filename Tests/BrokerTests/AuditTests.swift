@@ -62,7 +62,7 @@ struct AuditTests {
         func allowed(_ role: String, _ narrowing: TopicNarrowing? = nil) -> [AccessAction] {
             let principal = Principal(user: "ann", roles: [role], narrowing: narrowing)
             return [.read, .write, .consume, .manage].filter {
-                policy.decides($0, on: .audit, nil, for: principal) == nil
+                policy.refusal(of: $0, on: .audit, nil, for: principal) == nil
             }
         }
         #expect(allowed("watcher") == [.read])

@@ -28,16 +28,16 @@ final class Bench {
     private(set) var closes: [String] = []
     /// The audit records, as text.
     var records: [String] = []
-    /// The errands to event loops of other nodes.
-    var errands: [(errand: Errand, node: NodeID, loop: Int)] = []
+    /// The peer messages to event loops of other nodes.
+    var peerMessages: [(peerMessage: PeerMessage, node: NodeID, loop: Int)] = []
     /// What is measured for clients that do not answer pings.
     var silent: [ConnectionID: OutputState] = [:]
     /// Pings without an answer.
     private(set) var pings: [(connection: ConnectionID, number: UInt64)] = []
-    /// The errands from this loop to itself.
-    private var ownErrands: [Errand] = []
-    /// Which of these errands are lost on their way.
-    var losesErrand: (Errand) -> Bool = { _ in false }
+    /// The peer messages from this loop to itself.
+    private var localPeerMessages: [PeerMessage] = []
+    /// Which of these peer messages are lost on their way.
+    var losesPeerMessage: (PeerMessage) -> Bool = { _ in false }
     /// The presence changes that were announced since the last call of ``announced(echoing:node:)``.
     private var changes: [PresenceChange] = []
     private var presences: [PresenceKey: PresenceEntry] = [:]
@@ -52,7 +52,7 @@ final class Bench {
         for topic in topics { heads[topic.name] = ledger.head(topic.name) }
         _ = ledger.take()
         shard = Shard(
-            settings: settings, access: access, ledger: ledger, place: ShardPlace(origin: ledger.home, loop: 0, loops: 1),
+            settings: settings, access: access, ledger: ledger, place: ShardLocation(origin: ledger.home, loop: 0, loops: 1),
             topics: topics, heads: heads, deliveredThrough: ledger.sequence)
     }
 
@@ -84,9 +84,9 @@ final class Bench {
             perform(effect)
         }
         mostChangesOfLists = max(mostChangesOfLists, changes)
-        while !ownErrands.isEmpty {
-            let errand = ownErrands.removeFirst()
-            run { $0.receive(errand, at: now, into: &$1) }
+        while !localPeerMessages.isEmpty {
+            let peerMessage = localPeerMessages.removeFirst()
+            run { $0.receive(peerMessage, at: now, into: &$1) }
         }
     }
 
@@ -112,7 +112,7 @@ final class Bench {
     func report(_ node: String = "a") {
         let figures = NodeFigures(
             node: node, cpu: 1, memory: 2, connections: 3, subscriptions: 4, messagesIn: 5, messagesOut: 6, topics: 7)
-        let view = ClusterView(node: node, cluster: "roost", digest: "0", members: [])
+        let view = ClusterSummary(node: node, cluster: "roost", digest: "0", members: [])
         let id = reports.removeFirst()
         run { $0.reported(id, .success(StatusReport(figures: figures, cluster: view)), at: now, into: &$1) }
     }
@@ -241,10 +241,10 @@ final class Bench {
             announced = announced.filter { !removed.contains($0) } + added
         case .announce(let more): changes += more
         case .confirmAnnouncements(let id): interests.append((id, [], []))
-        case .errand(let errand, ledger.home.node, let loop):
+        case .peerMessage(let peerMessage, ledger.home.node, let loop):
             precondition(loop == 0, "there is one loop")
-            if !losesErrand(errand) { ownErrands.append(errand) }
-        case .errand(let errand, let node, let loop): errands.append((errand, node, loop))
+            if !losesPeerMessage(peerMessage) { localPeerMessages.append(peerMessage) }
+        case .peerMessage(let peerMessage, let node, let loop): peerMessages.append((peerMessage, node, loop))
         case .presence(let id, let name, let limit): listPresence(id, name, limit)
         case .hold(let connection): heard[connection, default: []].append("held")
         case .release(let connection): heard[connection, default: []].append("released")
@@ -285,7 +285,7 @@ final class Bench {
             switch change {
             case .set(let key, let entry):
                 "set \(key.place.kind) \(key.place.topic) \(key.connection)"
-                    + (entry.state.isEmpty || key.place.kind == .responder || key.place.kind == .worker
+                    + (entry.state.isEmpty || key.place.kind == .responder || key.place.kind == .groupMember
                         ? "" : " \(String(decoding: entry.state, as: UTF8.self))")
             case .remove(let key): "remove \(key.place.kind) \(key.place.topic) \(key.connection)"
             }
@@ -315,7 +315,7 @@ final class Bench {
     }
 
     private func listPresence(_ id: ReadID, _ name: TopicName, _ limit: Int) {
-        let found = presences.filter { $0.key.place == PresencePlace(kind: .member, topic: name) }
+        let found = presences.filter { $0.key.place == PresenceScope(kind: .member, topic: name) }
         let members = found.sorted { $0.key < $1.key }.map {
             PresenceList.Member(node: "home", connection: $0.key.connection, entry: $0.value)
         }
@@ -426,8 +426,8 @@ func filter(_ text: String) -> TopicFilter {
 extension Command {
     /// Subscribes to filters.
     static func follow(
-        _ texts: String..., conditions: [Condition] = [], since: Since? = nil, presence: PresenceWish = .none,
-        responds: Bool = false, group: GroupWish? = nil
+        _ texts: String..., conditions: [Condition] = [], since: Since? = nil, presence: PresenceOptions = .none,
+        responds: Bool = false, group: GroupOptions? = nil
     ) -> Command {
         .subscribe(
             Subscribe(

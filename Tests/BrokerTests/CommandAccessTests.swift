@@ -54,8 +54,8 @@ struct CommandAccessTests {
         let (name, table) = (topic("secret"), topic("secrets"))
         return [
             .follow("secret"), .follow("secret", since: .start(.beginning)), .follow("secret", presence: .observer),
-            .follow("secret", responds: true), .follow("secret", group: Command.GroupWish(name: "g")),
-            .follow("secret", group: Command.GroupWish(name: "g", acknowledges: true)),
+            .follow("secret", responds: true), .follow("secret", group: Command.GroupOptions(name: "g")),
+            .follow("secret", group: Command.GroupOptions(name: "g", acknowledges: true)),
             .say("secret"), .createTopic(Command.CreateTopic(name: topic("secret/new"))), .destroyTopic(name),
             .changeTopic(name, retention: nil, permission: .standard), .describeTopic(name), .topicPermission(name),
             .history(Command.History(topic: name)), .row(table, key: "a"), .query(Query(sql: "SELECT * FROM secret")),
@@ -107,7 +107,7 @@ struct CommandAccessTests {
         bench.send(command, from: client)
         let line = bench.lines(client).first ?? ""
         guard line.hasPrefix("refused") else { return line }
-        #expect(bench.reads.isEmpty && bench.queries.isEmpty && bench.describes.isEmpty && bench.errands.isEmpty)
+        #expect(bench.reads.isEmpty && bench.queries.isEmpty && bench.describes.isEmpty && bench.peerMessages.isEmpty)
         #expect(bench.ledger.sequence == before, "a refused command wrote something")
         return String(line.prefix { $0 != ":" })
     }
@@ -163,7 +163,7 @@ struct CommandAccessTests {
         bench.create("work")
         let client = bench.open(0, Principal(user: "bob", roles: ["user"]))
         for command in [
-            Command.follow("work", group: Command.GroupWish(name: "g")), .follow("work", responds: true),
+            Command.follow("work", group: Command.GroupOptions(name: "g")), .follow("work", responds: true),
         ] {
             _ = bench.ledger.changeTopic(topic("work"), retention: nil, permission: .standard)
             bench.deliver()

@@ -76,14 +76,14 @@ extension GroupTests {
         _ = other.ledger.destroyTopic(topic("work"))
         other.create("work")
         _ = join(other, 0)
-        var errand: Errand?
-        other.losesErrand = { lost in
-            if case .work = lost { errand = lost }
+        var peerMessage: PeerMessage?
+        other.losesPeerMessage = { lost in
+            if case .work = lost { peerMessage = lost }
             return true
         }
         other.publish("work", "secret")
         other.deliver()
-        let secret = try #require(errand)
+        let secret = try #require(peerMessage)
         bench.run { $0.receive(secret, at: bench.now, into: &$1) }
         #expect(given(bench, member).isEmpty)
     }

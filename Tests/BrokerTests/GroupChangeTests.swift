@@ -126,10 +126,10 @@ extension GroupTests {
         bench.publish("work", "1")
         bench.deliver()
         #expect(given(bench, member) == ["work work A:1 1 of g attempt 1"])
-        let wish = Command.GroupWish(name: "g", acknowledges: true, patience: .seconds(5))
+        let wish = Command.GroupOptions(name: "g", acknowledges: true, timeout: .seconds(5))
         bench.send(.follow("work", group: wish), from: member.client)
         bench.replicate()
-        #expect(bench.announced() == ["set worker work s0"])
+        #expect(bench.announced() == ["set groupMember work s0"])
         bench.settle()
         #expect(given(bench, member).isEmpty && member.numbers.count == 1)
         // The new timeout applies to messages that are dispatched from now on.
@@ -155,7 +155,7 @@ extension GroupTests {
         bench.deliver()
         let other = join(bench, 1, acknowledges: true)
         _ = bench.lines(other.client)
-        bench.send(.follow("work", group: Command.GroupWish(name: "h", acknowledges: true)), from: member.client)
+        bench.send(.follow("work", group: Command.GroupOptions(name: "h", acknowledges: true)), from: member.client)
         bench.replicate()
         _ = bench.announced()
         bench.settle()
@@ -166,12 +166,12 @@ extension GroupTests {
     }
 
     @Test("let a member go on to whom it could not be said that its time was over")
-    func lostRecalls() {
+    func lostTimeoutNotices() {
         let bench = bench {
             $0.openRequestsPerConnection = 2
             $0.groupAttempts = 1_000
         }
-        bench.losesErrand = { if case .recalled = $0 { true } else { false } }
+        bench.losesPeerMessage = { if case .ackTimedOut = $0 { true } else { false } }
         bench.create("work")
         let member = join(bench, 0, acknowledges: true)
         for number in 1...2 { bench.publish("work", "\(number)") }

@@ -8,7 +8,7 @@ extension GroupTests {
     /// Creates a group with acknowledgements, and returns the reply to the client.
     private func make(_ bench: Bench, _ group: String, of name: String = "work", _ client: ConnectionID) -> String {
         _ = bench.lines(client)
-        bench.send(.follow(name, group: Command.GroupWish(name: group, acknowledges: true)), from: client)
+        bench.send(.follow(name, group: Command.GroupOptions(name: group, acknowledges: true)), from: client)
         bench.replicate()
         _ = bench.announced()
         bench.settle()

@@ -19,8 +19,8 @@ extension GroupTests {
     }
 
     private func attempts(_ bench: Bench) -> [Int] {
-        defer { bench.errands = [] }
-        return bench.errands.compactMap { if case .work(let work) = $0.errand { work.attempt } else { nil } }
+        defer { bench.peerMessages = [] }
+        return bench.peerMessages.compactMap { if case .work(let work) = $0.peerMessage { work.attempt } else { nil } }
     }
 
     @Test("count no attempt that was not handed over to the member's node")
@@ -29,7 +29,7 @@ extension GroupTests {
         bench.publish("work", "1")
         bench.deliver()
         for _ in 0..<20 {
-            guard case .work(let work)? = bench.errands.last?.errand else { break }
+            guard case .work(let work)? = bench.peerMessages.last?.peerMessage else { break }
             #expect(attempts(bench) == [1])
             bench.run { $0.lost(.work(work), at: bench.now, into: &$1) }
             bench.wait(.milliseconds(200))

@@ -39,7 +39,7 @@ struct GroupTests {
             }
         }
         bench.send(
-            .follow("work", group: Command.GroupWish(name: "g", acknowledges: acknowledges)), from: member.client)
+            .follow("work", group: Command.GroupOptions(name: "g", acknowledges: acknowledges)), from: member.client)
         bench.replicate()
         _ = bench.announced()
         bench.settle()
@@ -51,7 +51,7 @@ struct GroupTests {
     }
 
     func far(_ session: String, of name: String = "work", acknowledges: Bool = false) -> PresenceChange {
-        let key = PresenceKey(.worker, in: topic(name), connection: session)
+        let key = PresenceKey(.groupMember, in: topic(name), connection: session)
         var state = ByteWriter()
         for number: UInt64 in [3, 7, 1] { state.varint(number) }
         state.u8(acknowledges ? 1 : 0)
@@ -74,15 +74,15 @@ struct GroupTests {
         for number in 1...4 { bench.publish("work", "\(number)") }
         bench.deliver()
         let shown = members.map { given(bench, $0) }
-        #expect(shown.map(\.count) == [2, 2] && Set(shown.joined()).count == 4 && bench.errands.isEmpty)
+        #expect(shown.map(\.count) == [2, 2] && Set(shown.joined()).count == 4 && bench.peerMessages.isEmpty)
         // Members that do not read get no more messages. When all members on this node are full, another node's member
         // gets the messages.
         for member in members { bench.congest(member.client) }
         for number in 5...6 { bench.publish("work", "\(number)") }
         bench.deliver()
-        #expect(bench.errands.count == 2)
-        for case (.work(let errand), let node, let loop) in bench.errands {
-            #expect(errand.session == "far" && node == NodeID(rawValue: 2) && loop == 3)
+        #expect(bench.peerMessages.count == 2)
+        for case (.work(let peerMessage), let node, let loop) in bench.peerMessages {
+            #expect(peerMessage.session == "far" && node == NodeID(rawValue: 2) && loop == 3)
         }
         bench.publishRemotely("work", "not ours")
         #expect(members.allSatisfy { given(bench, $0).isEmpty })
@@ -122,11 +122,11 @@ struct GroupTests {
         bench.deliver()
         let client = bench.open(0)
         _ = bench.lines(client)
-        bench.send(.follow("work", group: Command.GroupWish(name: "g", acknowledges: true)), from: client)
+        bench.send(.follow("work", group: Command.GroupOptions(name: "g", acknowledges: true)), from: client)
         bench.wait(.seconds(1))
         #expect(bench.announced().isEmpty && bench.lines(client).isEmpty && records(bench).count == 1)
         bench.replicate()
-        #expect(bench.announced() == ["set worker work s0"])
+        #expect(bench.announced() == ["set groupMember work s0"])
         bench.settle()
         #expect(bench.lines(client) == ["subscribed work {A:1}"])
         bench.publish("work", "after")
@@ -143,7 +143,7 @@ struct GroupTests {
         bench.create("work")
         let client = bench.open(0)
         _ = bench.lines(client)
-        bench.send(.follow("work", group: Command.GroupWish(name: "g", acknowledges: true)), from: client)
+        bench.send(.follow("work", group: Command.GroupOptions(name: "g", acknowledges: true)), from: client)
         bench.wait(.seconds(5))
         #expect(bench.lines(client).map { $0.prefix(23) } == ["refused NOT_REPLICATED:"])
         #expect(bench.shard.pendingCount(of: client) == 0)
@@ -272,11 +272,11 @@ struct GroupTests {
         bench.create("ring", durability: .memory)
         let client = bench.open(0)
         _ = bench.lines(client)
-        let wish = Command.GroupWish(name: "g", acknowledges: acknowledges)
+        let wish = Command.GroupOptions(name: "g", acknowledges: acknowledges)
         bench.send(.follow("+", group: wish), from: client)
         bench.send(.follow("work", since: .start(.beginning), group: wish), from: client)
         bench.send(.follow("work", conditions: [.event("x")], group: wish), from: client)
-        bench.send(.follow("work", group: Command.GroupWish(name: "", acknowledges: acknowledges)), from: client)
+        bench.send(.follow("work", group: Command.GroupOptions(name: "", acknowledges: acknowledges)), from: client)
         bench.send(.follow("none", group: wish), from: client)
         #expect(
             bench.lines(client).map { $0.split(separator: ":")[0] }
@@ -294,12 +294,12 @@ struct GroupTests {
         bench.create(tooLong)
         let client = bench.open(0)
         _ = bench.lines(client)
-        bench.send(.follow(tooLong, group: Command.GroupWish(name: "g", acknowledges: true)), from: client)
+        bench.send(.follow(tooLong, group: Command.GroupOptions(name: "g", acknowledges: true)), from: client)
         let told = bench.lines(client)
         #expect(told.count == 1 && told[0].hasPrefix("refused NOT_SUPPORTED: the topic's name has 250 bytes:"))
         #expect(told[0].contains("at most 249"))
         for (name, acknowledges) in [(tooLong, false), (longest, true)] {
-            bench.send(.follow(name, group: Command.GroupWish(name: "g", acknowledges: acknowledges)), from: client)
+            bench.send(.follow(name, group: Command.GroupOptions(name: "g", acknowledges: acknowledges)), from: client)
             bench.replicate()
             _ = bench.announced()
             bench.settle()
@@ -311,7 +311,7 @@ struct GroupTests {
         bench.tellPresence([far("far", of: tooLong, acknowledges: true)])
         bench.publish(tooLong, "1")
         bench.deliver()
-        #expect(bench.errands.isEmpty)
+        #expect(bench.peerMessages.isEmpty)
     }
 
     @Test("go on whatever places a record of theirs names")

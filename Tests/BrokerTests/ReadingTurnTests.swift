@@ -81,7 +81,7 @@ struct ReadingTurnTests {
     @Test("may begin at places in topics that are not known yet, but the node remembers so many of them only")
     func places() {
         var settings = ShardSettings()
-        settings.unmetPlacesPerConnection = 10
+        settings.pendingCursorEntriesPerConnection = 10
         let bench = Bench(settings: settings)
         let client = bench.open(0)
         _ = bench.lines(client)

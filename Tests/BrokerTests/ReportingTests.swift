@@ -59,7 +59,7 @@ struct ReportingTests {
     func narrowed() {
         func refusal(_ filters: [TopicFilter]) -> Refusal? {
             let narrowing = TopicNarrowing(read: filters, write: [], manage: [])
-            return AccessPolicy.standard.decidesMonitoring(
+            return AccessPolicy.standard.monitoringRefusal(
                 for: Principal(user: "root", roles: ["admin"], narrowing: narrowing))
         }
         #expect(refusal([filter("chat/#")]) != nil)

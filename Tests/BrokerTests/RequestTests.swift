@@ -39,18 +39,18 @@ struct RequestTests {
     }
 
     private func ask(_ payload: String = "1", timeout: Duration = .seconds(30)) -> Command {
-        .request(Command.Ask(topic: topic("work"), payload: Array(payload.utf8), patience: timeout))
+        .request(Command.Ask(topic: topic("work"), payload: Array(payload.utf8), timeout: timeout))
     }
 
     private func reply(_ number: UInt64, _ payload: String, isLast: Bool = true) -> Command {
         .reply(Command.RequestReply(replyTo: number, payload: Array(payload.utf8), isLast: isLast))
     }
 
-    private func station(_ session: String, loop: Int = 3) -> (set: PresenceChange, remove: PresenceChange) {
-        let station = Station(
+    private func address(_ session: String, loop: Int = 3) -> (set: PresenceChange, remove: PresenceChange) {
+        let address = ConnectionAddress(
             node: NodeID(rawValue: 2), loop: loop, connection: ConnectionID(index: 7, generation: 1), session: session)
         let key = PresenceKey(.responder, in: topic("work"), connection: session)
-        let entry = PresenceEntry(user: "bob", since: WallTime(milliseconds: 1), state: station.announcement)
+        let entry = PresenceEntry(user: "bob", since: WallTime(milliseconds: 1), state: address.announcement)
         return (.set(key, entry), .remove(key))
     }
 
@@ -82,11 +82,11 @@ struct RequestTests {
         let bench = bench()
         let peer = TestLedger.origin(2)
         bench.peersAre([peer])
-        bench.tellPresence([station("far").set])
+        bench.tellPresence([address("far").set])
         let client = bench.open(1)
         _ = bench.lines(client)
         bench.send(ask(), from: client)
-        #expect(bench.errands.count == 1 && bench.lines(client).isEmpty)
+        #expect(bench.peerMessages.count == 1 && bench.lines(client).isEmpty)
         bench.peersAre([peer], unreachable: [peer.node])
         bench.send(ask(), from: client)
         let refused = bench.lines(client)
@@ -99,11 +99,11 @@ struct RequestTests {
         bench.wait(.seconds(1))
         bench.peersAre([peer], unreachable: [peer.node])
         bench.wait(.seconds(4))
-        #expect(bench.lines(client).isEmpty && bench.errands.count == 1)
+        #expect(bench.lines(client).isEmpty && bench.peerMessages.count == 1)
         bench.wait(.seconds(1))
         let ended = bench.lines(client)
         #expect(ended.count == 1 && ended[0].hasPrefix("refused NO_RESPONDER: the node of the responder"))
-        guard case .withdrawn? = bench.errands.last?.errand else {
+        guard case .withdrawn? = bench.peerMessages.last?.peerMessage else {
             Issue.record("the responder is not told")
             return
         }
@@ -176,11 +176,11 @@ struct RequestTests {
     @Test("prefer this node's responders, and of those the one with fewest")
     func choice() {
         let bench = bench()
-        bench.tellPresence([station("far").set])
+        bench.tellPresence([address("far").set])
         let responders = [respond(bench, 0), respond(bench, 1)]
         let client = bench.open(2)
         for _ in 0..<10 { bench.send(ask(), from: client) }
-        #expect(responders.map(\.numbers.count) == [5, 5] && bench.errands.isEmpty)
+        #expect(responders.map(\.numbers.count) == [5, 5] && bench.peerMessages.isEmpty)
         for number in responders[0].numbers { bench.send(reply(number, "1"), from: responders[0].client) }
         for _ in 0..<5 { bench.send(ask(), from: client) }
         #expect(responders.map(\.numbers.count) == [10, 5])
@@ -198,11 +198,11 @@ struct RequestTests {
         for responder in responders { bench.send(.unsubscribe([filter("work")]), from: responder.client) }
         _ = bench.announced()
         bench.send(ask(), from: client)
-        guard bench.errands.count == 1, case .request(let errand) = bench.errands[0].errand else {
+        guard bench.peerMessages.count == 1, case .request(let peerMessage) = bench.peerMessages[0].peerMessage else {
             Issue.record("the far one was not asked")
             return
         }
-        #expect(errand.session == "far" && bench.errands[0].node == NodeID(rawValue: 2) && bench.errands[0].loop == 3)
+        #expect(peerMessage.session == "far" && bench.peerMessages[0].node == NodeID(rawValue: 2) && bench.peerMessages[0].loop == 3)
     }
 
     @Test("end when their responder's connection closes, its node dies, or it responds no more")
@@ -210,12 +210,12 @@ struct RequestTests {
         for isFar in [false, true] {
             let bench = bench()
             let responder = isFar ? nil : respond(bench, 0)
-            if isFar { bench.tellPresence([station("far").set]) }
+            if isFar { bench.tellPresence([address("far").set]) }
             let client = bench.open(1)
             _ = bench.lines(client)
             bench.send(ask(), from: client)
             #expect(bench.lines(client) == [])
-            if let responder { bench.close(responder.client) } else { bench.tellPresence([station("far").remove]) }
+            if let responder { bench.close(responder.client) } else { bench.tellPresence([address("far").remove]) }
             #expect(bench.lines(client).map { $0.prefix(21) } == ["refused NO_RESPONDER:"])
             #expect(bench.shard.pendingCount(of: client) == 0)
         }
@@ -225,19 +225,19 @@ struct RequestTests {
     func turnedDown() {
         let bench = bench { $0.openRequestsPerConnection = 1 }
         let responder = respond(bench, 0)
-        bench.tellPresence([station("far").set])
+        bench.tellPresence([address("far").set])
         let client = bench.open(1)
         _ = bench.lines(client)
         bench.send(ask("1"), from: client)
-        #expect(responder.numbers.count == 1 && bench.errands.isEmpty)
+        #expect(responder.numbers.count == 1 && bench.peerMessages.isEmpty)
         bench.send(ask("2"), from: client)
-        guard case .request(let errand)? = bench.errands.first?.errand else {
+        guard case .request(let peerMessage)? = bench.peerMessages.first?.peerMessage else {
             Issue.record("the far one was not asked")
             return
         }
-        bench.run { $0.receive(.unanswered(errand.id, .absent, from: "stranger"), at: bench.now, into: &$1) }
+        bench.run { $0.receive(.unanswered(peerMessage.id, .absent, from: "stranger"), at: bench.now, into: &$1) }
         #expect(bench.lines(client) == [])
-        bench.run { $0.receive(.unanswered(errand.id, .absent, from: "far"), at: bench.now, into: &$1) }
+        bench.run { $0.receive(.unanswered(peerMessage.id, .absent, from: "far"), at: bench.now, into: &$1) }
         #expect(bench.lines(client).map { $0.prefix(28) } == ["refused RATE_LIMIT_EXCEEDED:"])
     }
 
@@ -270,36 +270,36 @@ struct RequestTests {
         let bench = bench()
         let responder = respond(bench, 0)
         let asker = RequestID(origin: TestLedger.origin(2), loop: 1, number: 5)
-        let shown = RequestErrand(
+        let shown = RoutedRequest(
             id: asker, connection: responder.client, session: "s0", topic: topic("work"), user: "bob",
-            patience: .seconds(30), payload: [49])
+            timeout: .seconds(30), payload: [49])
         bench.run { $0.receive(.request(shown), at: bench.now, into: &$1) }
         bench.send(
             .reply(Command.RequestReply(replyTo: responder.numbers[0], failure: "broken")), from: responder.client)
-        #expect(bench.errands.allSatisfy { $0.node == NodeID(rawValue: 2) && $0.loop == 1 })
-        guard bench.errands.count == 2, case .failed(asker, "broken", from: "s0") = bench.errands[0].errand,
-            case .unanswered(asker, .gone, from: "s0") = bench.errands[1].errand
+        #expect(bench.peerMessages.allSatisfy { $0.node == NodeID(rawValue: 2) && $0.loop == 1 })
+        guard bench.peerMessages.count == 2, case .failed(asker, "broken", from: "s0") = bench.peerMessages[0].peerMessage,
+            case .unanswered(asker, .gone, from: "s0") = bench.peerMessages[1].peerMessage
         else {
-            Issue.record("the requester's node is told \(bench.errands)")
+            Issue.record("the requester's node is told \(bench.peerMessages)")
             return
         }
 
         for (understands, code) in [(true, "refused RESPONDER_FAILED: broken"), (false, "refused NO_RESPONDER: ")] {
             let home = self.bench()
-            home.tellPresence([station("far").set])
+            home.tellPresence([address("far").set])
             let client = home.open(1)
             _ = home.lines(client)
             home.send(ask(), from: client)
-            guard case .request(let request)? = home.errands.last?.errand else {
+            guard case .request(let request)? = home.peerMessages.last?.peerMessage else {
                 Issue.record("the far one was not asked")
                 return
             }
-            let told: [Errand] = [
+            let told: [PeerMessage] = [
                 .failed(request.id, "broken", from: "far"), .unanswered(request.id, .gone, from: "far"),
             ]
             home.run { $0.receive(.failed(request.id, "forged", from: "stranger"), at: home.now, into: &$1) }
             #expect(home.lines(client) == [])
-            for errand in told[(understands ? 0 : 1)...] { home.run { $0.receive(errand, at: home.now, into: &$1) } }
+            for peerMessage in told[(understands ? 0 : 1)...] { home.run { $0.receive(peerMessage, at: home.now, into: &$1) } }
             let lines = home.lines(client)
             #expect(lines.count == 1 && lines[0].hasPrefix(code))
         }
@@ -366,9 +366,9 @@ struct RequestTests {
     func numbers() {
         let home = TestLedger.origin(1)
         let places = [
-            ShardPlace(origin: home, loop: 0), ShardPlace(origin: home, loop: 1),
-            ShardPlace(origin: Origin(node: home.node, epoch: Epoch(rawValue: home.epoch.rawValue + 1 << 16))),
-            ShardPlace(origin: TestLedger.origin(2)),
+            ShardLocation(origin: home, loop: 0), ShardLocation(origin: home, loop: 1),
+            ShardLocation(origin: Origin(node: home.node, epoch: Epoch(rawValue: home.epoch.rawValue + 1 << 16))),
+            ShardLocation(origin: TestLedger.origin(2)),
         ]
         let numbers = places.map { place in
             let bench = bench()
@@ -381,8 +381,8 @@ struct RequestTests {
             _ = bench.announced()
             bench.confirm()
             let asker = RequestID(origin: TestLedger.origin(9), loop: 0, number: 1)
-            let request = RequestErrand(
-                id: asker, connection: responder, session: "s0", topic: topic("work"), user: "", patience: .seconds(1),
+            let request = RoutedRequest(
+                id: asker, connection: responder, session: "s0", topic: topic("work"), user: "", timeout: .seconds(1),
                 payload: [49])
             bench.run { $0.receive(.request(request), at: bench.now, into: &$1) }
             return shown
@@ -412,23 +412,23 @@ struct RequestTests {
     func wire() throws {
         let id = RequestID(origin: TestLedger.origin(3), loop: 2, number: 1 << 40)
         let connection = ConnectionID(index: 9, generation: 4)
-        let errands: [Errand] = [
+        let peerMessages: [PeerMessage] = [
             .request(
-                RequestErrand(
+                RoutedRequest(
                     id: id, connection: connection, session: "s", topic: topic("work"), user: "bob",
-                    patience: .milliseconds(1_500), payload: Array("{}".utf8))),
+                    timeout: .milliseconds(1_500), payload: Array("{}".utf8))),
             .reply(id, payload: [1, 2], isLast: true, from: "s"), .reply(id, payload: [], isLast: false, from: "s"),
             .unanswered(id, .busy, from: "s"), .withdrawn(id, from: connection, session: "s"),
             .failed(id, String(repeating: "é", count: 2_048), from: "s"), .failed(id, "", from: "s"),
         ]
-        for errand in errands {
-            #expect(try Errand(errand.encoded).encoded == errand.encoded)
-            for length in 0..<errand.encoded.count {
-                #expect(throws: FormatError.self) { try Errand(Array(errand.encoded[..<length])) }
+        for peerMessage in peerMessages {
+            #expect(try PeerMessage(peerMessage.encoded).encoded == peerMessage.encoded)
+            for length in 0..<peerMessage.encoded.count {
+                #expect(throws: FormatError.self) { try PeerMessage(Array(peerMessage.encoded[..<length])) }
             }
         }
-        #expect(throws: FormatError.self) { try Errand([99]) }
-        let tooLong = Errand.failed(id, String(repeating: "x", count: 4_097), from: "s")
-        #expect(throws: FormatError.self) { try Errand(tooLong.encoded) }
+        #expect(throws: FormatError.self) { try PeerMessage([99]) }
+        let tooLong = PeerMessage.failed(id, String(repeating: "x", count: 4_097), from: "s")
+        #expect(throws: FormatError.self) { try PeerMessage(tooLong.encoded) }
     }
 }

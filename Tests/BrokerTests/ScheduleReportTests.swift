@@ -44,7 +44,7 @@ struct ScheduleReportTests {
         let client = bench.open(0, bob)
         _ = bench.lines(client)
         bench.send(.query(Query(sql: #"SELECT * FROM "$schedules""#)), from: client)
-        bench.send(.follow("$schedules", group: Command.GroupWish(name: "g", acknowledges: false)), from: client)
+        bench.send(.follow("$schedules", group: Command.GroupOptions(name: "g", acknowledges: false)), from: client)
         bench.settle()
         let lines = bench.lines(client)
         #expect(lines.count == 2 && bench.queries.isEmpty)

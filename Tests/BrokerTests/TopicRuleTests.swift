@@ -61,7 +61,7 @@ struct TopicRuleTests {
         let ann = bench.open(0)
         _ = bench.lines(ann)
         bench.send(say("rooms/1"), from: ann)
-        bench.send(.follow("rooms/1", group: Command.GroupWish(name: "g", acknowledges: false)), from: ann)
+        bench.send(.follow("rooms/1", group: Command.GroupOptions(name: "g", acknowledges: false)), from: ann)
         #expect(bench.lines(ann).allSatisfy { $0.hasPrefix("refused PERMISSION_DENIED") })
         #expect(bench.ledger.registry.topic(topic("rooms/1")) == nil)
         bench.send(.follow("rooms/1"), from: ann)

@@ -38,7 +38,7 @@ struct TracingTests {
     @discardableResult
     private func trace(
         _ topic: String? = "room", user name: String? = nil, follows: Bool = true, role: String = "reader",
-        at index: UInt32 = 1_000, members: [ClusterView.Member] = []
+        at index: UInt32 = 1_000, members: [ClusterSummary.Member] = []
     ) -> ConnectionID {
         let watcher = bench.open(index, user("root", role))
         bench.congest(watcher)
@@ -49,10 +49,10 @@ struct TracingTests {
         return watcher
     }
 
-    private func report(_ members: [ClusterView.Member] = []) {
+    private func report(_ members: [ClusterSummary.Member] = []) {
         let figures = NodeFigures(
             node: "a", cpu: 1, memory: 2, connections: 3, subscriptions: 4, messagesIn: 5, messagesOut: 6, topics: 7)
-        let view = ClusterView(node: "a", cluster: "roost", digest: "0", members: members)
+        let view = ClusterSummary(node: "a", cluster: "roost", digest: "0", members: members)
         while !bench.reports.isEmpty {
             let id = bench.reports.removeFirst()
             let report = StatusReport(figures: figures, cluster: view)
@@ -142,7 +142,7 @@ struct TracingTests {
             ])
         bench.send(.follow("room"), from: ann)
         #expect(explain("ann") == ["subscriber ann sent"])
-        bench.send(.follow("room", group: Command.GroupWish(name: "g")), from: ann)
+        bench.send(.follow("room", group: Command.GroupOptions(name: "g")), from: ann)
         bench.settleAll()
         #expect(explain("ann") == [#"subscriber ann group: each message goes to one member of its group "g""#])
         _ = bench.open(1, user("guest", "guest"))
@@ -187,8 +187,8 @@ struct TracingTests {
 
     @Test("asks every node that can be reached, and names those that cannot, and what has not come to them")
     func nodes() {
-        func member(_ number: UInt64, _ state: String, isConnected: Bool) -> ClusterView.Member {
-            ClusterView.Member(
+        func member(_ number: UInt64, _ state: String, isConnected: Bool) -> ClusterSummary.Member {
+            ClusterSummary.Member(
                 id: NodeID(rawValue: number).description, name: "node-\(number)", state: state, incarnation: 0,
                 listen: nil, lag: 7, isConnected: isConnected)
         }
@@ -202,11 +202,11 @@ struct TracingTests {
                 "node: is dead: its subscribers get nothing from here",
                 "node: cannot be reached: its subscribers get nothing from here",
             ])
-        guard case .trace(let order)? = bench.errands.first?.errand, bench.errands.count == 1 else {
-            Issue.record("one node is asked, and not \(bench.errands.count)")
+        guard case .trace(let order)? = bench.peerMessages.first?.peerMessage, bench.peerMessages.count == 1 else {
+            Issue.record("one node is asked, and not \(bench.peerMessages.count)")
             return
         }
-        #expect(bench.errands[0].node == NodeID(rawValue: 2) && order.isForNode && order.explains && order.follows)
+        #expect(bench.peerMessages[0].node == NodeID(rawValue: 2) && order.isForNode && order.explains && order.follows)
         let answer = TraceReport(id: order.id, events: [], node: NodeID(rawValue: 2), loop: 0, loops: 1)
         bench.run { [bench] shard, effects in shard.receive(.traced(answer), at: bench.now, into: &effects) }
         bench.send(.say("room"), from: bench.open(0, user("ann")))
@@ -218,14 +218,14 @@ struct TracingTests {
         #expect(lines(.missing) == ["missing: has not got it yet, and is 7 records behind this node"])
     }
 
-    private func member(_ number: UInt64, _ state: String) -> ClusterView.Member {
-        ClusterView.Member(
+    private func member(_ number: UInt64, _ state: String) -> ClusterSummary.Member {
+        ClusterSummary.Member(
             id: NodeID(rawValue: number).description, name: "node-\(number)", state: state, incarnation: 0, listen: nil,
             lag: 0, isConnected: state == "alive")
     }
 
-    private func receive(_ errand: Errand) {
-        bench.run { [bench] shard, effects in shard.receive(errand, at: bench.now, into: &effects) }
+    private func receive(_ peerMessage: PeerMessage) {
+        bench.run { [bench] shard, effects in shard.receive(peerMessage, at: bench.now, into: &effects) }
     }
 
     private func live(_ nodes: UInt64...) {
@@ -324,7 +324,7 @@ struct TracingTests {
     func deadNode() {
         live(1, 2)
         let watcher = trace(members: [member(2, "alive")])
-        guard case .trace(let order)? = bench.errands.first?.errand else {
+        guard case .trace(let order)? = bench.peerMessages.first?.peerMessage else {
             Issue.record("the other node is not asked")
             return
         }
@@ -375,9 +375,9 @@ struct TracingTests {
         live(1, 2)
         _ = bench.open(0, user("ann"))
         func shared() -> [[String]] {
-            bench.errands = []
+            bench.peerMessages = []
             bench.run { [bench] shard, effects in shard.shareUsers(at: bench.now, into: &effects) }
-            return bench.errands.map { if case .users(let list) = $0.errand { list.names } else { [] } }
+            return bench.peerMessages.map { if case .users(let list) = $0.peerMessage { list.names } else { [] } }
         }
         #expect(shared() == [["ann"]] && shared() == [])
         for index in 1...1_500 { _ = bench.open(UInt32(index), user("user\(index)")) }
@@ -386,7 +386,7 @@ struct TracingTests {
 
     @Test("goes on without a node that does not answer")
     func silence() {
-        let peer = ClusterView.Member(
+        let peer = ClusterSummary.Member(
             id: NodeID(rawValue: 2).description, name: "b", state: "alive", incarnation: 0, listen: nil, lag: 0,
             isConnected: true)
         let watcher = trace(members: [peer])
@@ -487,18 +487,18 @@ struct TracingTests {
         bench.close(trace())
         _ = lines()
         bench.send(.say("room"), from: bench.open(0, user("ann")))
-        #expect(told.events.isEmpty && bench.errands.isEmpty)
+        #expect(told.events.isEmpty && bench.peerMessages.isEmpty)
         let id = TraceID(origin: TestLedger.origin(2), loop: 0, number: 1)
         let order = TraceOrder(
             id: id, subject: TraceSubject(topic: filter("room")), explains: false, follows: true, isForNode: true)
         bench.run { [bench] shard, effects in shard.receive(.trace(order), at: bench.now, into: &effects) }
         bench.publish("room", "1")
         bench.deliver()
-        #expect(bench.errands.count == 1)
+        #expect(bench.peerMessages.count == 1)
         bench.wait(.seconds(10))
         bench.publish("room", "2")
         bench.deliver()
-        #expect(bench.errands.count == 1)
+        #expect(bench.peerMessages.count == 1)
     }
 
     @Test("reads what other nodes say as it was said, and no broken bytes")
@@ -520,27 +520,27 @@ struct TracingTests {
         let order = TraceOrder(
             id: id, subject: TraceSubject(topic: filter("a/+"), user: "ann"), explains: true, follows: false,
             isForNode: true)
-        guard case .traced(let readReport) = try Errand(Errand.traced(report).encoded),
-            case .trace(let readOrder) = try Errand(Errand.trace(order).encoded)
+        guard case .traced(let readReport) = try PeerMessage(PeerMessage.traced(report).encoded),
+            case .trace(let readOrder) = try PeerMessage(PeerMessage.trace(order).encoded)
         else {
-            Issue.record("another errand was read")
+            Issue.record("another peer message was read")
             return
         }
         #expect(readReport == report && readOrder == order)
         var other = report
         other.events.append(late)
-        guard case .traced(let readOther) = try Errand(Errand.traced(other).encoded) else {
-            Issue.record("another errand was read")
+        guard case .traced(let readOther) = try PeerMessage(PeerMessage.traced(other).encoded) else {
+            Issue.record("another peer message was read")
             return
         }
         #expect(readOther == other)
         let list = UserList(origin: TestLedger.origin(2), loop: 1, names: ["ann", "bob"], count: 5)
-        guard case .users(let readList) = try Errand(Errand.users(list).encoded) else {
-            Issue.record("another errand was read")
+        guard case .users(let readList) = try PeerMessage(PeerMessage.users(list).encoded) else {
+            Issue.record("another peer message was read")
             return
         }
         #expect(readList == list)
-        let bytes = Errand.traced(report).encoded
-        for count in 0..<bytes.count { #expect(throws: FormatError.self) { try Errand(Array(bytes.prefix(count))) } }
+        let bytes = PeerMessage.traced(report).encoded
+        for count in 0..<bytes.count { #expect(throws: FormatError.self) { try PeerMessage(Array(bytes.prefix(count))) } }
     }
 }

@@ -15,7 +15,7 @@ struct WorkPerInputTests {
         case createTopic, changeTopic, destroyTopic, listTopics, describeTopic, topicPermission
         case history, row, query, cancelQuery, authenticate, listPresence, setPresence, typing
         case request, reply, acknowledge, report, followFigures, trace, ping
-        case connect, disconnect, member, responder, worker, congested, replicated, time
+        case connect, disconnect, member, responder, groupMember, congested, replicated, time
     }
 
     /// Makes the compiler require an input for each command.
@@ -126,8 +126,8 @@ private final class Crowd {
         confirm()
         bench.send(.followFigures, from: member)
         tell(.responder, "work", "far\(number)")
-        tell(.worker, "queue", "far\(number)")
-        tell(.worker, "rooms/\(number)", "far\(number)")
+        tell(.groupMember, "queue", "far\(number)")
+        tell(.groupMember, "rooms/\(number)", "far\(number)")
     }
 
     private func fill(_ number: Int) {
@@ -142,11 +142,11 @@ private final class Crowd {
 
     /// Tells the loop about a responder or group member on another node.
     private func tell(
-        _ kind: PresencePlace.Kind, _ name: String, _ session: String, _ what: PresenceEvent.What = .joined
+        _ kind: PresenceScope.Kind, _ name: String, _ session: String, _ what: PresenceEvent.What = .joined
     ) {
         var state = ByteWriter()
         for number: UInt64 in [0, 7, 1] { state.varint(number) }
-        if kind == .worker {
+        if kind == .groupMember {
             state.u8(0)
             state.varint(30_000)
             state.string("g")
@@ -243,12 +243,12 @@ private final class Crowd {
                 tell(.responder, "work", "x\(attempt)")
                 tell(.responder, "work", "x\(attempt)", .left)
             }
-        case .worker:
+        case .groupMember:
             return bench.instructions {
-                tell(.worker, "queue", "x\(attempt)")
+                tell(.groupMember, "queue", "x\(attempt)")
                 bench.publish("queue", "1")
                 bench.deliver()
-                tell(.worker, "queue", "x\(attempt)", .left)
+                tell(.groupMember, "queue", "x\(attempt)", .left)
             }
         case .congested:
             let newcomer = newcomer()

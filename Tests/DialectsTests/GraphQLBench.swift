@@ -121,10 +121,10 @@ let report = StatusReport(
         node: "node-a", cpu: 45.2, memory: 1_024_000_000, connections: 3, subscriptions: 4, messagesIn: 5,
         messagesOut: 6,
         topics: 7),
-    cluster: ClusterView(
+    cluster: ClusterSummary(
         node: "node-a", cluster: "roost", digest: "00ff",
         members: [
-            ClusterView.Member(
+            ClusterSummary.Member(
                 id: "01", name: "node-a", state: "alive", incarnation: 0, listen: "127.0.0.1:6336", lag: 0,
                 isConnected: true)
         ]))

@@ -21,8 +21,8 @@ struct LiveGroupTests {
             Issue.record("something is read otherwise")
             return
         }
-        #expect(plain.group == Command.GroupWish(name: "g"))
-        #expect(careful.group == Command.GroupWish(name: "g", acknowledges: true, patience: .milliseconds(500)))
+        #expect(plain.group == Command.GroupOptions(name: "g"))
+        #expect(careful.group == Command.GroupOptions(name: "g", acknowledges: true, timeout: .milliseconds(500)))
     }
 
     @Test(
@@ -53,10 +53,10 @@ struct LiveGroupTests {
         let record = Record(
             origin: partition.origin, slot: .system, position: 1, time: time, seen: 0, body: .message(message))
         let item = Sequenced(sequence: 0, record: record)
-        let plain = bench.encode(.work(WorkNotice(item: item, group: "g", attempt: 1, acknowledgementID: nil)))
+        let plain = bench.encode(.work(DeliveryNotice(item: item, group: "g", attempt: 1, acknowledgementID: nil)))
         #expect(plain?.hasPrefix(#"{"type":"event","topic":"a","event":"new-message","source":"s1","data":7,"#) == true)
         #expect(plain?.hasSuffix(#""offset":3,"timestamp":"2026-01-31T12:00:00.250Z","group":"g"}"#) == true)
-        let careful = bench.encode(.work(WorkNotice(item: item, group: "g", attempt: 2, acknowledgementID: 36)))
+        let careful = bench.encode(.work(DeliveryNotice(item: item, group: "g", attempt: 2, acknowledgementID: 36)))
         #expect(careful?.hasSuffix(#","group":"g","attempt":2,"ackId":"10"}"#) == true)
         let request = bench.ask(#"{"id":1,"method":"ack","attributes":{"ackId":"10"}}"#)[0]
         #expect(

@@ -9,7 +9,7 @@ struct LivePresenceTests {
     private let entry = PresenceEntry(user: "ann", since: time.wall, state: Array(#"{ "mood": 1 }"#.utf8))
 
     private func event(
-        _ what: PresenceEvent.What, _ kind: PresencePlace.Kind = .member, _ entry: PresenceEntry? = nil
+        _ what: PresenceEvent.What, _ kind: PresenceScope.Kind = .member, _ entry: PresenceEntry? = nil
     ) -> PresenceEvent {
         let key = PresenceKey(kind, in: name("chat"), connection: "s2")
         return PresenceEvent(what, key, entry ?? self.entry, node: "node-b", count: 2)

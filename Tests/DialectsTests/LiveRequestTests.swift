@@ -25,7 +25,7 @@ struct LiveRequestTests {
             return
         }
         #expect(
-            ask.topic == name("a") && ask.payload == Array(#"{ "x":1}"#.utf8) && ask.patience == .milliseconds(1_500))
+            ask.topic == name("a") && ask.payload == Array(#"{ "x":1}"#.utf8) && ask.timeout == .milliseconds(1_500))
         #expect(subscribe.responds)
         #expect(part.replyTo == 35 && part.payload == Array("null".utf8) && !part.isLast)
         #expect(end.replyTo == 0 && end.payload.isEmpty && end.isLast && end.failure == nil)

@@ -140,7 +140,7 @@ struct SQLatteTranscriptTests {
             Issue.record("no translator is asked")
             return bench
         }
-        #expect(ask.topic.text == "$query/translate" && ask.patience == .seconds(30))
+        #expect(ask.topic.text == "$query/translate" && ask.timeout == .seconds(30))
         #expect(
             String(decoding: ask.payload, as: UTF8.self)
                 == #"{"question":"Show top 10 customers","schema":"Table: customers"}"#)

@@ -227,8 +227,8 @@ def test_the_checker_finds_a_cursor_that_skips_or_repeats_messages(honest):
     assert list(checker.check_cursor("node-1", "chaos/1", cursor, history, history[3:], events, []))
     assert list(checker.check_cursor("node-1", "chaos/1", cursor, history, history[2:], events[1:], []))
     assert list(checker.check_cursor("node-1", "chaos/1", cursor, history, history[2:], [*events, events[0]], []))
-    twin = [("BBBBBBBBBBBBBBBBBBBBBB.1", 1, events[0][2]), *events[1:]]
-    assert not list(checker.check_cursor("node-1", "chaos/1", cursor, history, history[2:], twin, []))
+    duplicate = [("BBBBBBBBBBBBBBBBBBBBBB.1", 1, events[0][2]), *events[1:]]
+    assert not list(checker.check_cursor("node-1", "chaos/1", cursor, history, history[2:], duplicate, []))
     seen = {("chaos/1", events[0][2]): {("BBBBBBBBBBBBBBBBBBBBBB.1", 1)}}
     cursor["BBBBBBBBBBBBBBBBBBBBBB.1"] = 1
     assert not list(checker.check_cursor("node-1", "chaos/1", cursor, history, history[2:], events[1:], [], seen))

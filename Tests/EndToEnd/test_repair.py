@@ -85,7 +85,7 @@ def flip(path, position):
 
 
 def is_repaired(node):
-    return node.metric("roost_log_records_mended_total") > 0 and node.metric("roost_log_stretches_missing") == 0
+    return node.metric("roost_log_records_repaired_total") > 0 and node.metric("roost_log_stretches_missing") == 0
 
 
 def test_a_flipped_bit_is_found_and_repaired_while_the_node_runs(filled):

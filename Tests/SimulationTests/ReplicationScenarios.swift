@@ -147,7 +147,7 @@ struct ReplicationScenarios {
             world.network.cut(from: 0, to: 1)
             world.load(topics, for: .seconds(4), named: "cut")
             world.network.cut(from: 0, to: 1, false)
-            world.load(topics, for: .seconds(1), named: "mended")
+            world.load(topics, for: .seconds(1), named: "repaired")
             return world.recoverAndCheck()
         }
     }

@@ -78,8 +78,8 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// The reason why `principal` may not perform `action`; nil if it may. Pass nil for `topic` if the topic does not
     /// exist.
-    package func decides(
-        _ action: AccessAction, on name: TopicName, _ topic: TopicDefinition?, for principal: Principal
+    package func refusal(
+        of action: AccessAction, on name: TopicName, _ topic: TopicDefinition?, for principal: Principal
     ) -> Refusal? {
         guard isWithinClaim(action, name, principal) else { return refusal(action, name.text, principal) }
         // The audit log is only useful if operators cannot write to it.
@@ -100,7 +100,7 @@ package struct AccessPolicy: Equatable, Sendable {
     func obstacle(
         to action: AccessAction, _ name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> String? {
-        guard decides(action, on: name, topic, for: principal) != nil else { return nil }
+        guard refusal(of: action, on: name, topic, for: principal) != nil else { return nil }
         guard isWithinClaim(action, name, principal) else {
             return "the \"topics\" of its own token do not let it \(action.rawValue) the topic"
         }
@@ -121,15 +121,15 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The refusal for an action on a topic that does not exist. A principal that may neither perform the action nor
     /// create the topic gets the same refusal as for an existing topic. So it cannot find out which topics exist.
     package func refusalOfMissing(_ name: TopicName, _ action: AccessAction, for principal: Principal) -> Refusal {
-        guard let refusal = decides(action, on: name, nil, for: principal),
-            decides(.create, on: name, nil, for: principal) != nil
+        guard let refusal = self.refusal(of: action, on: name, nil, for: principal),
+            self.refusal(of: .create, on: name, nil, for: principal) != nil
         else { return .topicUnknown(name) }
         return refusal
     }
 
     /// The reason why `principal` may not subscribe to a wildcard; nil if it may be able to read some topic. Each
     /// matching topic is checked separately.
-    package func decidesWildcard(_ filter: TopicFilter, for principal: Principal) -> Refusal? {
+    package func wildcardRefusal(_ filter: TopicFilter, for principal: Principal) -> Refusal? {
         let hasGrant = grants(of: principal).contains { $0.actions.contains(.read) }
         return isAdmin(principal) || hasGrant ? nil : refusal(.read, filter.text, principal)
     }
@@ -138,7 +138,7 @@ package struct AccessPolicy: Equatable, Sendable {
     ///
     /// A role must grant `monitor`, on any topic. If the token has a `topics` claim, its `read` entries must contain
     /// `#` or `$monitor`.
-    package func decidesMonitoring(for principal: Principal) -> Refusal? {
+    package func monitoringRefusal(for principal: Principal) -> Refusal? {
         let isNarrowed = principal.narrowing.map { claim in
             !claim.read.contains { $0 == .everything || $0.text == "$monitor" }
         }
@@ -150,11 +150,11 @@ package struct AccessPolicy: Equatable, Sendable {
     ///
     /// A request needs the same permission as publishing. System topics are different: only an admin can create them,
     /// so the mask and the token's claim decide alone.
-    package func decidesRequest(
+    package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {
         guard name.isSystem, isWithinClaim(.write, name, principal), topic.allows(.write, principal) else {
-            return decides(.write, on: name, topic, for: principal)
+            return refusal(of: .write, on: name, topic, for: principal)
         }
         return nil
     }

@@ -69,10 +69,10 @@ extension Retention {
 
 extension Shard {
     /// Records an action in the audit log. Actions of the nodes themselves are not recorded.
-    func record(_ action: AuditedAction, _ slot: SessionIndex, refusal: Refusal? = nil, _ turn: inout Turn) {
+    func record(_ action: AuditedAction, _ sessionIndex: SessionIndex, refusal: Refusal? = nil, _ turn: inout Turn) {
         var action = action
         action.refusal = refusal
-        let session = sessions[slot]
+        let session = sessions[sessionIndex]
         guard action.isOfInterest,
             session.principal.user.utf8.first != UInt8(ascii: "$")
         else { return }
@@ -81,10 +81,10 @@ extension Shard {
 
     /// Refuses a change and records the attempt.
     mutating func refuse(
-        _ action: AuditedAction, _ refusal: Refusal, _ reference: RequestReference, _ slot: SessionIndex,
+        _ action: AuditedAction, _ refusal: Refusal, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
-        record(action, slot, refusal: refusal, &turn)
-        turn.refuse(refusal, sessions[slot].connection, reference)
+        record(action, sessionIndex, refusal: refusal, &turn)
+        turn.refuse(refusal, sessions[sessionIndex].connection, reference)
     }
 }

@@ -6,20 +6,20 @@ extension Shard {
     package mutating func congested(_ connection: ConnectionID, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        guard let slot = sessions.index(of: connection), !sessions[slot].isCongested else { return }
-        sessions[slot].isCongested = true
+        guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else { return }
+        sessions[sessionIndex].isCongested = true
         counters.congestions += 1
-        for topic in sessions[slot].followings.keys.sorted() {
+        for topic in sessions[sessionIndex].feeds.keys.sorted() {
             let heads = topics[topic].heads
-            switch sessions[slot].followings[topic]!.stage {
+            switch sessions[sessionIndex].feeds[topic]!.stage {
             case .reading: continue
             case .listed:
-                let reading = Following.Reading(cursor: heads, after: topics.deliveredThrough)
-                move(slot, topic, to: .reading(reading), &turn)
+                let reading = TopicFeed.Reading(cursor: heads, after: topics.deliveredThrough)
+                move(sessionIndex, topic, to: .reading(reading), &turn)
             case .selective(var seen, let after):
                 for (partition, offset) in heads.offsets { seen.advance(partition, to: offset) }
-                let reading = Following.Reading(cursor: seen, after: max(after, topics.deliveredThrough))
-                move(slot, topic, to: .reading(reading), &turn)
+                let reading = TopicFeed.Reading(cursor: seen, after: max(after, topics.deliveredThrough))
+                move(sessionIndex, topic, to: .reading(reading), &turn)
             }
         }
     }
@@ -28,11 +28,11 @@ extension Shard {
     package mutating func drained(_ connection: ConnectionID, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        guard let slot = sessions.index(of: connection), sessions[slot].isCongested else { return }
-        sessions[slot].isCongested = false
+        guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].isCongested else { return }
+        sessions[sessionIndex].isCongested = false
         requests.drained(connection)
-        for topic in sessions[slot].followings.keys.sorted() { settle(slot, topic, &turn) }
-        startReads(slot, &turn)
+        for topic in sessions[sessionIndex].feeds.keys.sorted() { settle(sessionIndex, topic, &turn) }
+        startReads(sessionIndex, &turn)
         queries.drained(connection, &turn)
         if !tracing.traces.isEmpty { resumeTrace(of: connection, &turn) }
     }
@@ -54,113 +54,113 @@ extension Shard {
         case .group(let key): groups.page(id, key, result, &topics, &turn)
         case .groupRecords: groups.recordsPage(result, &topics, &turn)
         case .history(let connection, let reference, let name, let rowsOnly):
-            guard let slot = sessions.index(of: connection) else { return }
-            sessions[slot].reads.readEnded()
+            guard let sessionIndex = sessions.index(of: connection) else { return }
+            sessions[sessionIndex].reads.readEnded()
             sessions.completeDeferredReply(of: connection)
             switch result {
             case .success(let page):
-                let page = readable(page, rowsOnly: rowsOnly, slot)
+                let page = readable(page, rowsOnly: rowsOnly, sessionIndex)
                 turn.answer(.history(name, page), connection, reference)
             case .failure(let refusal): turn.refuse(refusal, connection, reference)
             }
-            startReads(slot, &turn)
+            startReads(sessionIndex, &turn)
         case .row(let connection, let reference, let name, let key):
-            guard let slot = sessions.index(of: connection) else { return }
-            sessions[slot].reads.readEnded()
+            guard let sessionIndex = sessions.index(of: connection) else { return }
+            sessions[sessionIndex].reads.readEnded()
             sessions.completeDeferredReply(of: connection)
-            take(result, ofRow: key, name, slot, reference, &turn)
-            startReads(slot, &turn)
+            take(result, ofRow: key, name, sessionIndex, reference, &turn)
+            startReads(sessionIndex, &turn)
         case .removal(let name):
             removalRead(id, result, of: name, &turn)
         case .resolve(let task, let connection, let name):
-            guard let slot = sessions.index(of: connection) else { return }
-            sessions[slot].reads.readEnded()
-            resolved(task, name, result, slot, &turn)
-            startReads(slot, &turn)
+            guard let sessionIndex = sessions.index(of: connection) else { return }
+            sessions[sessionIndex].reads.readEnded()
+            resolved(task, name, result, sessionIndex, &turn)
+            startReads(sessionIndex, &turn)
         case .follow(let connection, let topic):
-            guard let slot = sessions.index(of: connection) else { return }
-            sessions[slot].reads.readEnded()
-            if reader(slot, topic)?.read == id { take(result, slot, topic, &turn) }
-            startReads(slot, &turn)
+            guard let sessionIndex = sessions.index(of: connection) else { return }
+            sessions[sessionIndex].reads.readEnded()
+            if reader(sessionIndex, topic)?.read == id { take(result, sessionIndex, topic, &turn) }
+            startReads(sessionIndex, &turn)
         }
     }
 
     /// Continues a reader that waits for nothing. If it has caught up, it joins the live stream. Otherwise, it reads
     /// the next page.
-    mutating func settle(_ slot: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        guard let reading = reader(slot, topic), reading.read == nil, !reading.isQueued, !reading.isHeld,
-            !sessions[slot].isCongested
+    mutating func settle(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard let reading = reader(sessionIndex, topic), reading.read == nil, !reading.isQueued, !reading.isHeld,
+            !sessions[sessionIndex].isCongested
         else { return }
-        if joinIfLevel(reading, slot, topic, &turn) { return }
-        edit(slot, topic) { $0.isQueued = true }
-        sessions[slot].reads.enqueue(.follow(topic))
-        startReads(slot, &turn)
+        if joinLiveIfCaughtUp(reading, sessionIndex, topic, &turn) { return }
+        edit(sessionIndex, topic) { $0.isQueued = true }
+        sessions[sessionIndex].reads.enqueue(.follow(topic))
+        startReads(sessionIndex, &turn)
     }
 
     /// Starts queued reads, up to the limit of concurrent reads.
-    mutating func startReads(_ slot: SessionIndex, _ turn: inout Turn) {
-        while !sessions[slot].isCongested,
-            let job = sessions[slot].reads.dequeue(limit: settings.catchUpsPerConnection)
+    mutating func startReads(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        while !sessions[sessionIndex].isCongested,
+            let job = sessions[sessionIndex].reads.dequeue(limit: settings.catchUpsPerConnection)
         {
             switch job {
             case .resolve(let task, let name, let generation, let start):
                 guard tasks[task] != nil else { continue }
                 let mode = TopicRead.Mode.resolve(start, through: topics.deliveredThrough)
-                let purpose = ReadPurpose.resolve(task, sessions[slot].connection, name)
-                _ = read(name, generation, mode, for: purpose, slot, &turn)
+                let purpose = ReadPurpose.resolve(task, sessions[sessionIndex].connection, name)
+                _ = read(name, generation, mode, for: purpose, sessionIndex, &turn)
             case .follow(let topic):
-                guard let reading = reader(slot, topic), reading.isQueued,
+                guard let reading = reader(sessionIndex, topic), reading.isQueued,
                     let definition = topics[ifKnown: topic]?.definition
                 else { continue }
-                edit(slot, topic) { $0.isQueued = false }
-                if joinIfLevel(reading, slot, topic, &turn) { continue }
+                edit(sessionIndex, topic) { $0.isQueued = false }
+                if joinLiveIfCaughtUp(reading, sessionIndex, topic, &turn) { continue }
                 let mode = TopicRead.Mode.following(
                     cursor: reading.cursor, after: reading.after, through: topics.deliveredThrough)
-                let purpose = ReadPurpose.follow(sessions[slot].connection, topic)
-                let id = read(definition.name, definition.generation, mode, for: purpose, slot, &turn)
-                edit(slot, topic) { $0.read = id }
+                let purpose = ReadPurpose.follow(sessions[sessionIndex].connection, topic)
+                let id = read(definition.name, definition.generation, mode, for: purpose, sessionIndex, &turn)
+                edit(sessionIndex, topic) { $0.read = id }
             case .answer(let reference, let purpose, let read):
-                start(read, for: purpose, reference, slot, &turn)
+                start(read, for: purpose, reference, sessionIndex, &turn)
             case .list(var listing):
-                if goOn(with: &listing, slot, &turn) { continue }
-                sessions[slot].reads.requeue(.list(listing))
-                return turn.schedule(.listing(sessions[slot].connection), at: turn.now.monotonic)
+                if goOn(with: &listing, sessionIndex, &turn) { continue }
+                sessions[sessionIndex].reads.requeue(.list(listing))
+                return turn.schedule(.listing(sessions[sessionIndex].connection), at: turn.now.monotonic)
             }
         }
     }
 
     /// Continues a session's topic lists after other sessions had their turn.
     mutating func listingIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
-        guard let slot = sessions.index(of: connection) else { return }
-        sessions[slot].reads.resetCheckedNames()
-        startReads(slot, &turn)
+        guard let sessionIndex = sessions.index(of: connection) else { return }
+        sessions[sessionIndex].reads.resetCheckedNames()
+        startReads(sessionIndex, &turn)
     }
 
     /// Starts the read for a request. The request may have waited in the queue, so the topic and the permission to read
     /// it are checked again.
     private mutating func start(
-        _ read: TopicRead, for purpose: ReadPurpose, _ reference: RequestReference, _ slot: SessionIndex,
+        _ read: TopicRead, for purpose: ReadPurpose, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
         let topic = topics.index(of: read.topic).flatMap {
             topics[$0].definition.generation == read.generation ? $0 : nil
         }
-        if let refusal = topic.map({ readRefusal(slot, $0) }) ?? .topicUnknown(read.topic) {
-            let connection = sessions[slot].connection
+        if let refusal = topic.map({ readRefusal(sessionIndex, $0) }) ?? .topicUnknown(read.topic) {
+            let connection = sessions[sessionIndex].connection
             sessions.completeDeferredReply(of: connection)
             return turn.refuse(refusal, connection, reference)
         }
         let id = turn.newRead(for: purpose)
-        sessions[slot].reads.readStarted()
+        sessions[sessionIndex].reads.readStarted()
         turn.emit(.read(id, read))
     }
 
     private mutating func read(
-        _ name: TopicName, _ generation: UInt32, _ mode: TopicRead.Mode, for purpose: ReadPurpose, _ slot: SessionIndex,
+        _ name: TopicName, _ generation: UInt32, _ mode: TopicRead.Mode, for purpose: ReadPurpose, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) -> ReadID {
         let id = turn.newRead(for: purpose)
-        sessions[slot].reads.readStarted()
+        sessions[sessionIndex].reads.readStarted()
         counters.pages += 1
         turn.emit(
             .read(
@@ -173,41 +173,41 @@ extension Shard {
 
     /// Joins the live stream if the reader has received everything that this loop has delivered. Messages that are
     /// still missing are taken from the topic's recent messages, if these go back far enough.
-    private mutating func joinIfLevel(
-        _ reading: Following.Reading, _ slot: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
+    private mutating func joinLiveIfCaughtUp(
+        _ reading: TopicFeed.Reading, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) -> Bool {
         guard let state = topics[ifKnown: topic] else { return false }
         if reading.after >= state.lastSequence || state.isCovered(by: reading.cursor) {
-            goLive(slot, topic, seen: reading.cursor, after: reading.after, &turn)
+            goLive(sessionIndex, topic, seen: reading.cursor, after: reading.after, &turn)
             return true
         }
         guard let recent = state.recent.after(reading.after) else { return false }
-        if tracing.isWatching { trace(recent, fromLogTo: slot, topic, &turn) }
-        for item in recent { give(item, slot, topic, jump: liveJump(topic), &turn) }
-        guard let cursor = reader(slot, topic)?.cursor else { return false }
-        goLive(slot, topic, seen: cursor, after: topics.deliveredThrough, &turn)
+        if tracing.isWatching { trace(recent, fromLogTo: sessionIndex, topic, &turn) }
+        for item in recent { give(item, sessionIndex, topic, jump: liveJump(topic), &turn) }
+        guard let cursor = reader(sessionIndex, topic)?.cursor else { return false }
+        goLive(sessionIndex, topic, seen: cursor, after: topics.deliveredThrough, &turn)
         return true
     }
 
     private mutating func take(
-        _ result: Result<TopicPage, Refusal>, _ slot: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
+        _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
-        edit(slot, topic) { $0.read = nil }
+        edit(sessionIndex, topic) { $0.read = nil }
         switch result {
-        case .failure(let refusal): dropFollowing(slot, topic, telling: refusal, &turn)
+        case .failure(let refusal): endFeed(sessionIndex, topic, telling: refusal, &turn)
         case .success(let page):
             // The connection has no room for the page. It is read again when there is room.
-            guard !sessions[slot].isCongested else { return }
+            guard !sessions[sessionIndex].isCongested else { return }
             if tracing.isWatching {
-                trace(page.messages, page.gaps, fromLogTo: slot, topic, &turn)
+                trace(page.messages, page.gaps, fromLogTo: sessionIndex, topic, &turn)
             }
-            give(page, slot, topic, &turn)
-            settle(slot, topic, &turn)
+            give(page, sessionIndex, topic, &turn)
+            settle(sessionIndex, topic, &turn)
         }
     }
 
     /// Changes the log position of a session that reads the topic from the log.
-    mutating func edit(_ slot: SessionIndex, _ topic: TopicIndex, _ change: (inout Following.Reading) -> Void) {
-        sessions[slot].followings[topic]?.edit(change)
+    mutating func edit(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ change: (inout TopicFeed.Reading) -> Void) {
+        sessions[sessionIndex].feeds[topic]?.edit(change)
     }
 }

@@ -3,7 +3,7 @@ import Model
 extension Shard {
     /// Delivers the messages of a page to its reader, and reports the gaps between them.
     mutating func give(
-        _ page: TopicPage, _ slot: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
+        _ page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         var gaps: [Partition: ArraySlice<Gap>] = [:]
         for gap in page.gaps { gaps[gap.partition, default: []].append(gap) }
@@ -12,66 +12,66 @@ extension Shard {
             let partition = item.record.partition(of: message)
             while let gap = gaps[partition]?.first, gap.from < message.offset {
                 gaps[partition]?.removeFirst()
-                tellGap(gap, slot, topic, &turn)
+                reportGap(gap, sessionIndex, topic, &turn)
             }
-            give(item, slot, topic, jump: nil, &turn)
+            give(item, sessionIndex, topic, jump: nil, &turn)
         }
         for partition in gaps.keys.sorted() {
-            for gap in gaps[partition] ?? [] { tellGap(gap, slot, topic, &turn) }
+            for gap in gaps[partition] ?? [] { reportGap(gap, sessionIndex, topic, &turn) }
         }
-        passOver(to: page.cursor, slot, topic, &turn)
-        edit(slot, topic) { $0.after = max($0.after, page.reached) }
+        skip(to: page.cursor, sessionIndex, topic, &turn)
+        edit(sessionIndex, topic) { $0.after = max($0.after, page.reached) }
     }
 
     /// Moves a reader forward to a position in the log. The client must not see the messages in between.
-    mutating func passOver(to cursor: Cursor, _ slot: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        for (partition, offset) in cursor.sorted where offset > reader(slot, topic)?.cursor[partition] ?? .max {
-            passOver(partition, offset, slot, topic, &turn)
-            edit(slot, topic) { $0.cursor.advance(partition, to: offset) }
+    mutating func skip(to cursor: Cursor, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        for (partition, offset) in cursor.sorted where offset > reader(sessionIndex, topic)?.cursor[partition] ?? .max {
+            skip(partition, offset, sessionIndex, topic, &turn)
+            edit(sessionIndex, topic) { $0.cursor.advance(partition, to: offset) }
         }
     }
 
     /// Delivers one message to a reader. If offsets before it are missing, reports a gap with the reason `jump`. If
     /// `jump` is nil, skips them.
     mutating func give(
-        _ item: Sequenced, _ slot: SessionIndex, _ topic: TopicIndex, jump: Gap.Reason?, _ turn: inout Turn
+        _ item: Sequenced, _ sessionIndex: SessionIndex, _ topic: TopicIndex, jump: Gap.Reason?, _ turn: inout Turn
     ) {
-        guard let message = item.record.message, let cursor = reader(slot, topic)?.cursor else { return }
+        guard let message = item.record.message, let cursor = reader(sessionIndex, topic)?.cursor else { return }
         let partition = item.record.partition(of: message)
         let seen = cursor[partition]
         guard message.offset > seen, message.generation == topics[ifKnown: topic]?.definition.generation else { return }
         if item.isLost {
             let gap = Gap(partition: partition, from: seen + 1, to: message.offset, reason: jumpReason(topic))
-            return tellGap(gap, slot, topic, &turn)
+            return reportGap(gap, sessionIndex, topic, &turn)
         }
         if message.offset > seen + 1 {
             if let jump {
                 let gap = Gap(partition: partition, from: seen + 1, to: message.offset - 1, reason: jump)
-                tellGap(gap, slot, topic, &turn)
+                reportGap(gap, sessionIndex, topic, &turn)
             } else {
-                passOver(partition, message.offset - 1, slot, topic, &turn)
+                skip(partition, message.offset - 1, sessionIndex, topic, &turn)
             }
         }
-        edit(slot, topic) { $0.cursor.advance(partition, to: message.offset) }
+        edit(sessionIndex, topic) { $0.cursor.advance(partition, to: message.offset) }
         var selected = SelectedMessage(message)
         var item = item
-        item.isSnapshot = reader(slot, topic)?.snapshotThrough ?? 0 >= item.sequence
-        show(item, &selected, slot, topic, &turn)
+        item.isSnapshot = reader(sessionIndex, topic)?.snapshotThrough ?? 0 >= item.sequence
+        show(item, &selected, sessionIndex, topic, &turn)
     }
 
     /// Reports a gap to a reader, without the part that the reader has already passed.
-    mutating func tellGap(_ gap: Gap, _ slot: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        guard let seen = reader(slot, topic)?.cursor[gap.partition], gap.to > seen,
+    mutating func reportGap(_ gap: Gap, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard let seen = reader(sessionIndex, topic)?.cursor[gap.partition], gap.to > seen,
             let name = topics[ifKnown: topic]?.name
         else {
             return
         }
         let from = max(gap.from, seen + 1)
-        if from > seen + 1 { sessions[slot].followings[topic]!.unseen.advance(gap.partition, to: from - 1) }
-        tellUnseen(slot, topic, &turn)
+        if from > seen + 1 { sessions[sessionIndex].feeds[topic]!.unseen.advance(gap.partition, to: from - 1) }
+        sendCursorNotice(sessionIndex, topic, &turn)
         counters.gaps += 1
         let rest = Gap(partition: gap.partition, from: from, to: gap.to, reason: gap.reason)
-        turn.emit(.notify(sessions[slot].connection, .gap(name, rest)))
-        edit(slot, topic) { $0.cursor.advance(gap.partition, to: gap.to) }
+        turn.emit(.notify(sessions[sessionIndex].connection, .gap(name, rest)))
+        edit(sessionIndex, topic) { $0.cursor.advance(gap.partition, to: gap.to) }
     }
 }

@@ -58,7 +58,7 @@ package enum Command: Sendable {
         /// Only messages that meet all conditions are delivered.
         package var conditions: [Condition]
         package var since: Since?
-        package var presence: PresenceWish
+        package var presence: PresenceOptions
         /// Whether the connection answers the topic's requests. Only allowed with an exact topic name.
         package var responds: Bool
         /// Whether the subscriber gets a table's rows before its changes. nil means yes if the table is named exactly
@@ -66,11 +66,11 @@ package enum Command: Sendable {
         package var snapshot: Bool?
         /// The queue group that the connection joins. Only allowed with an exact topic name, and without `since` or
         /// conditions.
-        package var group: GroupWish?
+        package var group: GroupOptions?
 
         package init(
-            filters: [TopicFilter], conditions: [Condition] = [], since: Since? = nil, presence: PresenceWish = .none,
-            responds: Bool = false, snapshot: Bool? = nil, group: GroupWish? = nil
+            filters: [TopicFilter], conditions: [Condition] = [], since: Since? = nil, presence: PresenceOptions = .none,
+            responds: Bool = false, snapshot: Bool? = nil, group: GroupOptions? = nil
         ) {
             self.filters = filters
             self.conditions = conditions
@@ -83,22 +83,22 @@ package enum Command: Sendable {
     }
 
     /// The queue group that a subscriber wants to join. Each message goes to one member of the group.
-    package struct GroupWish: Equatable, Sendable {
+    package struct GroupOptions: Equatable, Sendable {
         package var name: String
         /// Whether members acknowledge messages. Messages that are not acknowledged go to another member.
         package var acknowledges: Bool
         /// How long this member has to acknowledge a message; default 30 s.
-        package var patience: Duration
+        package var timeout: Duration
 
-        package init(name: String, acknowledges: Bool = false, patience: Duration = .seconds(30)) {
+        package init(name: String, acknowledges: Bool = false, timeout: Duration = .seconds(30)) {
             self.name = name
             self.acknowledges = acknowledges
-            self.patience = patience
+            self.timeout = timeout
         }
     }
 
     /// Which presence events a subscription receives.
-    package enum PresenceWish: Sendable {
+    package enum PresenceOptions: Sendable {
         case none
         /// Who is typing.
         case typing
@@ -165,12 +165,12 @@ package enum Command: Sendable {
         /// One JSON value, byte for byte.
         package var payload: [UInt8]
         /// How long the client waits for the complete answer; default 30 s.
-        package var patience: Duration
+        package var timeout: Duration
 
-        package init(topic: TopicName, payload: [UInt8], patience: Duration = .seconds(30)) {
+        package init(topic: TopicName, payload: [UInt8], timeout: Duration = .seconds(30)) {
             self.topic = topic
             self.payload = payload
-            self.patience = patience
+            self.timeout = timeout
         }
     }
 

@@ -34,7 +34,7 @@ package struct NodeFigures: Equatable, Sendable {
 }
 
 /// The cluster as one node sees it.
-package struct ClusterView: Equatable, Sendable {
+package struct ClusterSummary: Equatable, Sendable {
     /// The node that answers.
     package let node: String
     package let cluster: String
@@ -82,9 +82,9 @@ package struct ClusterView: Equatable, Sendable {
 /// The status of a node and its cluster, taken at the same moment.
 package struct StatusReport: Equatable, Sendable {
     package let figures: NodeFigures
-    package let cluster: ClusterView
+    package let cluster: ClusterSummary
 
-    package init(figures: NodeFigures, cluster: ClusterView) {
+    package init(figures: NodeFigures, cluster: ClusterSummary) {
         self.figures = figures
         self.cluster = cluster
     }

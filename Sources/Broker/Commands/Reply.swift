@@ -29,7 +29,7 @@ package enum Reply: Sendable {
     /// The acknowledgement of the message with this number was sent.
     case acknowledged(UInt64)
     indirect case authenticated(Principal)
-    indirect case cluster(ClusterView)
+    indirect case cluster(ClusterSummary)
     indirect case figures(StatusReport)
     /// The metrics follow as notices.
     case followingFigures
@@ -131,7 +131,7 @@ package enum Notice: Sendable {
     /// A request on the topic that this connection should answer.
     indirect case request(RequestNotice)
     /// A message for this connection as a member of a queue group.
-    indirect case work(WorkNotice)
+    indirect case work(DeliveryNotice)
     /// A refusal that belongs to no single request.
     case refused(Refusal)
     /// The node's metrics, sent once a second.

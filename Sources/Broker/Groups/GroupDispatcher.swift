@@ -13,7 +13,7 @@ struct GroupDispatcher {
     /// While the group reads the log: messages up to this local sequence number were read.
     var after: UInt64 = 0
     /// Whether the group follows the live stream. If not, it reads the log.
-    var isLevel = false
+    var isCaughtUp = false
     var read: ReadID?
     /// Messages to dispatch again. They go before the others.
     private var again = Deque<Work>()
@@ -23,8 +23,8 @@ struct GroupDispatcher {
     private(set) var waitingBytes = 0
     /// Offsets that were enqueued before the dispatcher went back in the log. They are not enqueued again.
     var skipped = OffsetRanges()
-    private(set) var flights: [UInt64: Flight] = [:]
-    private(set) var members: Roster<GroupMember>
+    private(set) var inFlight: [UInt64: InFlightMessage] = [:]
+    private(set) var members: LoadBalancer<GroupMember>
     /// Members that declined a message, and the time until which they get none; earliest first.
     private var resting = Deque<(session: String, until: MonotonicTime)>()
     /// Whether the group's record must be written even if it has not changed.
@@ -44,13 +44,13 @@ struct GroupDispatcher {
     }
 
     /// A message that a member has received and not yet acknowledged.
-    struct Flight {
+    struct InFlightMessage {
         let work: Work
-        let station: Station
+        let address: ConnectionAddress
         let deadline: MonotonicTime
     }
 
-    init(key: GroupKey, generation: UInt32, taken: Cursor, members: Roster<GroupMember>) {
+    init(key: GroupKey, generation: UInt32, taken: Cursor, members: LoadBalancer<GroupMember>) {
         self.key = key
         self.generation = generation
         self.taken = taken
@@ -70,7 +70,7 @@ struct GroupDispatcher {
     }
 
     /// Puts back the next message, because no member had room for it.
-    mutating func putFirst(_ work: Work) {
+    mutating func requeue(_ work: Work) {
         again.prepend(work)
         count(work, 1)
     }
@@ -99,10 +99,10 @@ struct GroupDispatcher {
     }
 
     /// Removes a member. Returns the messages that it had not acknowledged, oldest first.
-    mutating func removeMember(_ session: String) -> [(number: UInt64, flight: Flight)] {
-        var taken: [(number: UInt64, flight: Flight)] = []
-        for number in members[session]?.flights.sorted() ?? [] {
-            if let flight = takeBack(number, from: session) { taken.append((number, flight)) }
+    mutating func removeMember(_ session: String) -> [(number: UInt64, flight: InFlightMessage)] {
+        var taken: [(number: UInt64, flight: InFlightMessage)] = []
+        for number in members[session]?.inFlight.sorted() ?? [] {
+            if let flight = revoke(number, from: session) { taken.append((number, flight)) }
         }
         members.remove(session)
         return taken
@@ -117,7 +117,7 @@ struct GroupDispatcher {
     mutating func chooseMember(
         for work: Work, within limits: (messages: Int, bytes: Int), avoiding unreachable: Set<NodeID>,
         at now: MonotonicTime
-    ) -> Station? {
+    ) -> ConnectionAddress? {
         members.avoid(unreachable)
         while let first = resting.first, first.until <= now {
             _ = resting.popFirst()
@@ -130,20 +130,20 @@ struct GroupDispatcher {
     var nextWake: MonotonicTime? { resting.first?.until }
 
     /// Marks a message as in flight to a member.
-    mutating func give(_ work: Work, to station: Station, as number: UInt64, until deadline: MonotonicTime) {
-        members.edit(station.session) {
-            $0.flights.insert(number)
+    mutating func give(_ work: Work, to address: ConnectionAddress, as number: UInt64, until deadline: MonotonicTime) {
+        members.edit(address.session) {
+            $0.inFlight.insert(number)
             $0.bytes += work.bytes
         }
-        flights[number] = Flight(work: work, station: station, deadline: deadline)
+        inFlight[number] = InFlightMessage(work: work, address: address, deadline: deadline)
     }
 
     /// Removes a message from its member; nil if this session has no message with this number.
-    mutating func takeBack(_ number: UInt64, from session: String) -> Flight? {
-        guard let flight = flights[number], flight.station.session == session else { return nil }
-        flights[number] = nil
+    mutating func revoke(_ number: UInt64, from session: String) -> InFlightMessage? {
+        guard let flight = inFlight[number], flight.address.session == session else { return nil }
+        inFlight[number] = nil
         members.edit(session) {
-            $0.flights.remove(number)
+            $0.inFlight.remove(number)
             $0.bytes -= flight.work.bytes
         }
         return flight
@@ -165,8 +165,8 @@ struct GroupDispatcher {
     }
 
     /// The numbers of the messages in flight that meet a condition, oldest first.
-    func numbers(where condition: (Flight) -> Bool) -> [UInt64] {
-        flights.filter { condition($0.value) }.keys.sorted()
+    func numbers(where condition: (InFlightMessage) -> Bool) -> [UInt64] {
+        inFlight.filter { condition($0.value) }.keys.sorted()
     }
 
     /// The settled offsets in the partitions for which `isOwned` returns true.
@@ -182,7 +182,7 @@ struct GroupDispatcher {
         letters.forEach(hold)
         again.forEach(hold)
         fresh.forEach(hold)
-        for flight in flights.values { hold(flight.work) }
+        for flight in inFlight.values { hold(flight.work) }
         var settled = OffsetRanges()
         for (partition, last) in taken.offsets where isOwned(partition) {
             settled.insert(

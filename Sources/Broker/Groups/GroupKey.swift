@@ -14,8 +14,8 @@ package struct GroupKey: Hashable, Comparable, Sendable {
         self.acknowledges = acknowledges
     }
 
-    init(_ topic: TopicName, _ wish: Command.GroupWish) {
-        self.init(topic: topic, name: wish.name, acknowledges: wish.acknowledges)
+    init(_ topic: TopicName, _ options: Command.GroupOptions) {
+        self.init(topic: topic, name: options.name, acknowledges: options.acknowledges)
     }
 
     /// FNV-1a (64 bits) over the topic, the name and the kind of the group. The hash is the same on all nodes.
@@ -47,7 +47,7 @@ package struct GroupKey: Hashable, Comparable, Sendable {
 }
 
 /// Identifies a message that was dispatched to a group member. The dispatching event loop assigns the number.
-package struct WorkID: Hashable, Sendable {
+package struct DeliveryID: Hashable, Sendable {
     package let origin: Origin
     package let loop: Int
     package let number: UInt64
@@ -60,8 +60,8 @@ package struct WorkID: Hashable, Sendable {
 }
 
 /// A message that is sent to one member of a group.
-package struct WorkErrand: Sendable {
-    package let id: WorkID
+package struct GroupDelivery: Sendable {
+    package let id: DeliveryID
     package let connection: ConnectionID
     package let session: String
     package let key: GroupKey
@@ -70,7 +70,7 @@ package struct WorkErrand: Sendable {
     package let item: Sequenced
 
     package init(
-        id: WorkID, connection: ConnectionID, session: String, key: GroupKey, attempt: Int, item: Sequenced
+        id: DeliveryID, connection: ConnectionID, session: String, key: GroupKey, attempt: Int, item: Sequenced
     ) {
         self.id = id
         self.connection = connection
@@ -82,7 +82,7 @@ package struct WorkErrand: Sendable {
 }
 
 /// A message that a client receives as a member of a group.
-package struct WorkNotice: Sendable {
+package struct DeliveryNotice: Sendable {
     package let item: Sequenced
     package let group: String
     package let attempt: Int

@@ -3,7 +3,7 @@ import Model
 /// The members, on all nodes, of the groups that one event loop dispatches messages to.
 package struct GroupMembers {
     private let home: NodeID
-    private var rosters: [GroupKey: Roster<GroupMember>] = [:]
+    private var balancers: [GroupKey: LoadBalancer<GroupMember>] = [:]
     /// The groups that have members, by topic.
     private var keysOfTopics: [TopicName: Set<GroupKey>] = [:]
     /// The group of each announced member.
@@ -13,7 +13,7 @@ package struct GroupMembers {
     package init(home: NodeID) { self.home = home }
 
     /// The members of a group; nil if it has none.
-    subscript(key: GroupKey) -> Roster<GroupMember>? { rosters[key] }
+    subscript(key: GroupKey) -> LoadBalancer<GroupMember>? { balancers[key] }
 
     /// The groups of a topic that have members, sorted.
     func keys(of topic: TopicName) -> [GroupKey] { keysOfTopics[topic]?.sorted() ?? [] }
@@ -22,7 +22,7 @@ package struct GroupMembers {
 
     mutating func insert(_ member: GroupMember, of key: GroupKey, announcedAs announcement: PresenceKey) {
         groups[announcement] = key
-        rosters[key, default: Roster(home: home)].insert(member)
+        balancers[key, default: LoadBalancer(home: home)].insert(member)
         keysOfTopics[key.topic, default: []].insert(key)
     }
 
@@ -31,34 +31,34 @@ package struct GroupMembers {
     /// - Returns: the member's group; nil if there is no such member.
     mutating func remove(_ announcement: PresenceKey) -> GroupKey? {
         guard let key = groups.removeValue(forKey: announcement) else { return nil }
-        rosters[key]?.remove(announcement.connection)
-        guard rosters[key]?.isEmpty == true else { return key }
-        rosters[key] = nil
+        balancers[key]?.remove(announcement.connection)
+        guard balancers[key]?.isEmpty == true else { return key }
+        balancers[key] = nil
         keysOfTopics[key.topic]?.remove(key)
         if keysOfTopics[key.topic]?.isEmpty == true { keysOfTopics[key.topic] = nil }
         return key
     }
 
     mutating func setAckTimeout(_ timeout: Duration, of session: String, in key: GroupKey) {
-        rosters[key]?.edit(session) { $0.ackTimeout = timeout }
+        balancers[key]?.edit(session) { $0.ackTimeout = timeout }
     }
 }
 
 /// A member of a group, on any node.
 struct GroupMember: Assignee {
-    let station: Station
+    let address: ConnectionAddress
     /// How long the member has to acknowledge a message.
     var ackTimeout: Duration
     /// The numbers of the member's messages in flight.
-    var flights: Set<UInt64> = []
+    var inFlight: Set<UInt64> = []
     var bytes = 0
     /// Whether the member declined a message and gets none for a short time.
     var isResting = false
 
-    var load: Int { flights.count }
+    var load: Int { inFlight.count }
 
-    init(station: Station, ackTimeout: Duration) {
-        self.station = station
+    init(address: ConnectionAddress, ackTimeout: Duration) {
+        self.address = address
         self.ackTimeout = ackTimeout
     }
 }
@@ -66,12 +66,12 @@ struct GroupMember: Assignee {
 /// What a node announces about a group member to the other nodes.
 struct GroupMemberAnnouncement {
     let key: GroupKey
-    let station: Station
+    let address: ConnectionAddress
     let ackTimeout: Duration
 
-    init(key: GroupKey, station: Station, ackTimeout: Duration) {
+    init(key: GroupKey, address: ConnectionAddress, ackTimeout: Duration) {
         self.key = key
-        self.station = station
+        self.address = address
         self.ackTimeout = ackTimeout
     }
 
@@ -79,8 +79,8 @@ struct GroupMemberAnnouncement {
     init?(_ event: PresenceEvent) {
         var reader = ByteReader(event.entry.state)
         do throws(FormatError) {
-            let (loop, connection) = (try reader.count(upTo: Station.loopLimit), try reader.connection())
-            station = Station(
+            let (loop, connection) = (try reader.count(upTo: ConnectionAddress.loopLimit), try reader.connection())
+            address = ConnectionAddress(
                 node: event.nodeID, loop: loop, connection: connection, session: event.key.connection)
             let flags = try reader.u8()
             guard flags <= 1 else { return nil }
@@ -94,8 +94,8 @@ struct GroupMemberAnnouncement {
 
     var encoded: [UInt8] {
         var writer = ByteWriter(reservingCapacity: 32)
-        writer.varint(UInt64(station.loop))
-        writer.connection(station.connection)
+        writer.varint(UInt64(address.loop))
+        writer.connection(address.connection)
         writer.u8(key.acknowledges ? 1 : 0)
         writer.varint(UInt64(clamping: ackTimeout.milliseconds))
         writer.string(key.name)

@@ -6,7 +6,7 @@ import Model
 /// it. It acknowledges each message by a number that is only valid on its connection.
 package struct GroupMemberships {
     private let settings: ShardSettings
-    private let place: ShardPlace
+    private let place: ShardLocation
     /// Only connections that are members of groups. Most connections are not.
     private var clients: [ConnectionID: Client] = [:]
     /// The number of memberships that this loop has announced.
@@ -15,7 +15,7 @@ package struct GroupMemberships {
     private struct Client {
         var groups: [TopicName: Membership] = [:]
         /// The messages that the client must acknowledge, by the numbers that it uses for them.
-        var work = OpenItems<WorkID>()
+        var work = OpenItems<DeliveryID>()
 
         var isEmpty: Bool { groups.isEmpty && work.isEmpty }
     }
@@ -31,7 +31,7 @@ package struct GroupMemberships {
         var told = Cursor()
     }
 
-    package init(settings: ShardSettings, place: ShardPlace) {
+    package init(settings: ShardSettings, place: ShardLocation) {
         self.settings = settings
         self.place = place
     }
@@ -56,7 +56,7 @@ package struct GroupMemberships {
     package mutating func join(_ key: GroupKey, ackTimeout: Duration, _ participant: Participant, _ turn: inout Turn) {
         let (connection, topic) = (participant.connection, key.topic)
         let announcement = GroupMemberAnnouncement(
-            key: key, station: Station(participant, at: place), ackTimeout: ackTimeout
+            key: key, address: ConnectionAddress(participant, at: place), ackTimeout: ackTimeout
         ).encoded
         let before = clients[connection]?.groups[topic]
         guard before?.announcement != announcement else { return }
@@ -71,7 +71,7 @@ package struct GroupMemberships {
                 key: key, announcement: announcement, ackTimeout: ackTimeout)
         }
         let entry = PresenceEntry(user: participant.user, since: turn.now.wall, state: announcement)
-        turn.emit(.announce([.set(PresenceKey(.worker, in: topic, connection: participant.session), entry)]))
+        turn.emit(.announce([.set(PresenceKey(.groupMember, in: topic, connection: participant.session), entry)]))
     }
 
     /// Marks a member's subscription as active, so that it can receive messages.
@@ -91,7 +91,7 @@ package struct GroupMemberships {
             client.groups[topic] = nil
             client.work.removeAll(of: topic)
         }
-        turn.emit(.announce([.remove(PresenceKey(.worker, in: topic, connection: participant.session))]))
+        turn.emit(.announce([.remove(PresenceKey(.groupMember, in: topic, connection: participant.session))]))
     }
 
     /// Removes a closing connection from all its groups.
@@ -103,7 +103,7 @@ package struct GroupMemberships {
     // MARK: Messages
 
     /// Whether a member can accept a message that was dispatched to it.
-    package func accepts(_ work: WorkErrand) -> Bool {
+    package func accepts(_ work: GroupDelivery) -> Bool {
         guard let client = clients[work.connection], let membership = client.groups[work.key.topic] else {
             return false
         }
@@ -113,12 +113,12 @@ package struct GroupMemberships {
     /// Records that a member must acknowledge a message.
     ///
     /// - Returns: the number by which the member acknowledges it.
-    package mutating func add(_ work: WorkErrand, _ turn: inout Turn) -> UInt64 {
+    package mutating func add(_ work: GroupDelivery, _ turn: inout Turn) -> UInt64 {
         let (connection, topic) = (work.connection, work.key.topic)
         let number = turn.nextNumber()
         let deadline = turn.now.monotonic + clients[connection]!.groups[topic]!.ackTimeout
         clients[connection]!.work.insert(.init(id: work.id, topic: topic, deadline: deadline), as: number)
-        turn.expire(.openWork(connection, number), at: deadline)
+        turn.expire(.openDelivery(connection, number), at: deadline)
         return number
     }
 
@@ -154,12 +154,12 @@ package struct GroupMemberships {
         }
         end(number, of: connection, &turn)
         turn.emit(
-            .errand(.workSettled(work.id, from: participant.session), to: work.id.origin.node, loop: work.id.loop))
+            .peerMessage(.deliveryAcknowledged(work.id, from: participant.session), to: work.id.origin.node, loop: work.id.loop))
         turn.answer(.acknowledged(number), connection, reference)
     }
 
     /// Forgets a message that a member did not acknowledge in time.
-    package mutating func recall(_ id: WorkID, from connection: ConnectionID, _ turn: inout Turn) {
+    package mutating func recall(_ id: DeliveryID, from connection: ConnectionID, _ turn: inout Turn) {
         if let number = clients[connection]?.work.number(of: id) { end(number, of: connection, &turn) }
     }
 
@@ -168,7 +168,7 @@ package struct GroupMemberships {
     }
 
     /// Forgets messages that were dispatched by nodes that are gone. Another node dispatches them again.
-    package mutating func forgetWork(ofRunsExcept living: Set<Origin>) {
+    package mutating func forgetDeliveries(ofRunsExcept living: Set<Origin>) {
         for connection in clients.keys.sorted() {
             edit(connection) { [place] client in
                 client.work.removeAll { $0.id.origin != place.origin && !living.contains($0.id.origin) }
@@ -178,7 +178,7 @@ package struct GroupMemberships {
 
     private mutating func end(_ number: UInt64, of connection: ConnectionID, _ turn: inout Turn) {
         guard let open = clients[connection]?.work[number] else { return }
-        turn.cancel(.openWork(connection, number), at: open.deadline)
+        turn.cancel(.openDelivery(connection, number), at: open.deadline)
         edit(connection) { $0.work.remove(number) }
     }
 

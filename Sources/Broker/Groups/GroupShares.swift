@@ -5,11 +5,11 @@ import Model
 ///
 /// Each partition of an ended origin is dispatched by one living node. All nodes calculate the same result, if they
 /// know the same living nodes. So they decide only when nothing has changed for ``ShardSettings/takeoverDelay``. If
-/// nodes come and go all the time, they decide after ``ShardSettings/takeoverPatience`` anyway.
+/// nodes come and go all the time, they decide after ``ShardSettings/takeoverTimeout`` anyway.
 package struct GroupShares {
     private let own: Origin
     private let delay: Duration
-    private let patience: Duration
+    private let timeout: Duration
     private let firstDelay: Duration
     /// The runs of other nodes that are alive.
     private var living: Set<Origin> = []
@@ -27,7 +27,7 @@ package struct GroupShares {
 
     package init(own: Origin, settings: ShardSettings) {
         self.own = own
-        (delay, patience, firstDelay) = (settings.takeoverDelay, settings.takeoverPatience, settings.firstTakeover)
+        (delay, timeout, firstDelay) = (settings.takeoverDelay, settings.takeoverTimeout, settings.firstTakeover)
     }
 
     /// Starts to wait for other nodes at startup.
@@ -35,7 +35,7 @@ package struct GroupShares {
     /// - Returns: when the wait ends.
     package mutating func begin(at now: MonotonicTime) -> MonotonicTime {
         dueAt = now + firstDelay
-        limit = dueAt + patience
+        limit = dueAt + timeout
         return dueAt
     }
 
@@ -75,7 +75,7 @@ package struct GroupShares {
         let settled = settled ?? []
         for run in before.subtracting(living) where settled.contains(run) { wentAt[run] = now }
         returned.formUnion(living.subtracting(settled))
-        if dueAt == .distantFuture { limit = now + patience }
+        if dueAt == .distantFuture { limit = now + timeout }
         let due = min(now + delay, limit)
         dueAt = dueAt == .distantFuture ? due : max(dueAt, due)
         return dueAt

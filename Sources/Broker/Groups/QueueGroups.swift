@@ -10,7 +10,7 @@ import Model
 /// members.
 package struct QueueGroups {
     private let settings: ShardSettings
-    private let place: ShardPlace
+    private let place: ShardLocation
     private var dispatchers: [GroupKey: GroupDispatcher] = [:]
     /// The groups in `dispatchers`, by topic.
     private var keysOfTopics: [TopicName: ArrivalList<GroupKey>] = [:]
@@ -22,7 +22,7 @@ package struct QueueGroups {
     /// Living nodes that this node cannot reach. Their members get no messages.
     private var unreachable: Set<NodeID> = []
     /// The group of each message in flight, by the message's number.
-    private var keysOfFlights: [UInt64: GroupKey] = [:]
+    private var groupsOfDeliveries: [UInt64: GroupKey] = [:]
     /// Groups that have messages to dispatch or to read in the next round.
     private var restless: Set<GroupKey> = []
     /// Groups with progress that is not written to `$groups` yet.
@@ -30,13 +30,13 @@ package struct QueueGroups {
     /// Messages that had their last attempt and wait to be written to the dead letters.
     private var deadLetters: [(key: GroupKey, work: GroupDispatcher.Work)] = []
     /// Acknowledgements that did not reach the node that dispatched the message. They are sent again.
-    private var untold: [(id: WorkID, session: String)] = []
+    private var untold: [(id: DeliveryID, session: String)] = []
     /// When the next round is due.
     private var dueAt = MonotonicTime.distantFuture
     /// When the changed records are written.
     private var recordsAt = MonotonicTime.distantFuture
 
-    package init(settings: ShardSettings, place: ShardPlace) {
+    package init(settings: ShardSettings, place: ShardLocation) {
         self.settings = settings
         self.place = place
         members = GroupMembers(home: place.origin.node)
@@ -65,7 +65,7 @@ package struct QueueGroups {
         let announcement = event.what == .left ? nil : GroupMemberAnnouncement(event)
         if let announcement, members.group(of: event.key) == announcement.key {
             // Messages that are already in flight keep their old timeout.
-            let (key, session) = (announcement.key, announcement.station.session)
+            let (key, session) = (announcement.key, announcement.address.session)
             members.setAckTimeout(announcement.ackTimeout, of: session, in: key)
             dispatchers[key]?.setAckTimeout(announcement.ackTimeout, of: session)
             return
@@ -73,7 +73,7 @@ package struct QueueGroups {
         if let key = members.remove(event.key) { removeMember(event.key.connection, of: key, &topics, &turn) }
         guard let announcement, announcement.key.loop(of: place.loops) == place.loop else { return }
         let key = announcement.key
-        let member = GroupMember(station: announcement.station, ackTimeout: announcement.ackTimeout)
+        let member = GroupMember(address: announcement.address, ackTimeout: announcement.ackTimeout)
         members.insert(member, of: key, announcedAs: event.key)
         if dispatchers[key] == nil {
             // A group with acknowledgements starts when its record arrives.
@@ -92,8 +92,8 @@ package struct QueueGroups {
     ) {
         guard dispatchers[key] != nil else { return }
         for (number, flight) in dispatchers[key]!.removeMember(session) {
-            endFlight(number, flight, &turn)
-            giveAgain(flight.work, of: key, because: "its member went away before it acknowledged", &turn)
+            removeInFlight(number, flight, &turn)
+            redeliver(flight.work, of: key, because: "its member went away before it acknowledged", &turn)
         }
         if members[key] == nil, !key.acknowledges { return drop(key, &topics, &turn) }
         dispatch(key, &topics, &turn)
@@ -104,8 +104,8 @@ package struct QueueGroups {
         guard let state = topics[key.topic] else { return }
         dispatchers[key] = GroupDispatcher(
             key: key, generation: state.definition.generation, taken: state.heads,
-            members: members[key] ?? Roster(home: place.origin.node))
-        dispatchers[key]!.isLevel = true
+            members: members[key] ?? LoadBalancer(home: place.origin.node))
+        dispatchers[key]!.isCaughtUp = true
         keysOfTopics[key.topic].append(key)
     }
 
@@ -124,10 +124,10 @@ package struct QueueGroups {
 
     private mutating func drop(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard let dispatcher = dispatchers.removeValue(forKey: key) else { return }
-        for (number, flight) in dispatcher.flights { endFlight(number, flight, &turn) }
+        for (number, flight) in dispatcher.inFlight { removeInFlight(number, flight, &turn) }
         restless.remove(key)
         changed.remove(key)
-        if !dispatcher.isLevel, let topic = topics.index(of: key.topic) { topics.removeReader(of: topic) }
+        if !dispatcher.isCaughtUp, let topic = topics.index(of: key.topic) { topics.removeReader(of: topic) }
         keysOfTopics[key.topic].remove(key)
     }
 
@@ -137,7 +137,7 @@ package struct QueueGroups {
     /// stream, and reads the message from the log later.
     package mutating func offer(_ item: Sequenced, _ message: Message, _ topics: inout Topics, _ turn: inout Turn) {
         if message.topic == GroupRecord.topic { return merge(item, message, &topics, &turn) }
-        for key in keysOfTopics[message.topic] ?? ArrivalList() where dispatchers[key]!.isLevel {
+        for key in keysOfTopics[message.topic] ?? ArrivalList() where dispatchers[key]!.isCaughtUp {
             // Nothing is queued for a group without members, because the log has the messages.
             if dispatchers[key]!.members.isEmpty || dispatchers[key]!.isFull(waitingLimits) {
                 fallBehind(key, after: item.sequence - 1, &topics)
@@ -167,15 +167,15 @@ package struct QueueGroups {
     /// Stops following the live stream. The group reads the next messages from the log.
     private mutating func fallBehind(_ key: GroupKey, after sequence: UInt64, _ topics: inout Topics) {
         guard let topic = topics.index(of: key.topic) else { return }
-        dispatchers[key]!.isLevel = false
+        dispatchers[key]!.isCaughtUp = false
         dispatchers[key]!.after = sequence
         topics.addReader(of: topic)
     }
 
     /// Reads more messages from the log if the group has room for them. Returns to the live stream if the group has
     /// caught up.
-    private mutating func readOn(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
-        guard let dispatcher = dispatchers[key], !dispatcher.isLevel, dispatcher.read == nil,
+    private mutating func continueReading(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
+        guard let dispatcher = dispatchers[key], !dispatcher.isCaughtUp, dispatcher.read == nil,
             !dispatcher.members.isEmpty, !dispatcher.isFull(waitingLimits, share: 2),
             let topic = topics.index(of: key.topic)
         else { return }
@@ -197,7 +197,7 @@ package struct QueueGroups {
                 if let message = item.record.message { takeUp(item, message, of: key, &turn) }
             }
         }
-        dispatchers[key]!.isLevel = true
+        dispatchers[key]!.isCaughtUp = true
         topics.removeReader(of: topic)
         dispatch(key, &topics, &turn)
     }
@@ -239,48 +239,48 @@ package struct QueueGroups {
             }
             let limits = (messages: settings.groupWindow, bytes: settings.groupWindowBytes)
             guard
-                let station = dispatchers[key]!.chooseMember(
+                let address = dispatchers[key]!.chooseMember(
                     for: work, within: limits, avoiding: unreachable, at: turn.now.monotonic)
             else {
-                dispatchers[key]!.putFirst(work)
+                dispatchers[key]!.requeue(work)
                 if let time = dispatchers[key]!.nextWake {
                     restless.insert(key)
                     wake(at: time, &turn)
                 }
                 break
             }
-            give(work, of: key, to: station, &turn)
+            give(work, of: key, to: address, &turn)
         }
-        readOn(key, &topics, &turn)
+        continueReading(key, &topics, &turn)
     }
 
     private mutating func give(
-        _ work: GroupDispatcher.Work, of key: GroupKey, to station: Station, _ turn: inout Turn
+        _ work: GroupDispatcher.Work, of key: GroupKey, to address: ConnectionAddress, _ turn: inout Turn
     ) {
         let number = turn.nextNumber()
         var given = work
         given.attempts += 1
-        let deadline = turn.now.monotonic + dispatchers[key]!.members[station.session]!.ackTimeout
-        dispatchers[key]!.give(given, to: station, as: number, until: deadline)
-        keysOfFlights[number] = key
+        let deadline = turn.now.monotonic + dispatchers[key]!.members[address.session]!.ackTimeout
+        dispatchers[key]!.give(given, to: address, as: number, until: deadline)
+        groupsOfDeliveries[number] = key
         turn.expire(.flight(number), at: deadline)
-        let errand = WorkErrand(
-            id: WorkID(origin: place.origin, loop: place.loop, number: number), connection: station.connection,
-            session: station.session, key: key, attempt: given.attempts, item: work.item)
-        turn.emit(.errand(.work(errand), to: station.node, loop: station.loop))
+        let peerMessage = GroupDelivery(
+            id: DeliveryID(origin: place.origin, loop: place.loop, number: number), connection: address.connection,
+            session: address.session, key: key, attempt: given.attempts, item: work.item)
+        turn.emit(.peerMessage(.work(peerMessage), to: address.node, loop: address.loop))
     }
 
     /// Handles a message that a member acknowledged, or that it received and need not acknowledge.
-    package mutating func acknowledged(_ id: WorkID, by session: String, _ topics: inout Topics, _ turn: inout Turn) {
-        guard let (key, _) = takeBack(id, from: session, &turn) else { return }
+    package mutating func acknowledged(_ id: DeliveryID, by session: String, _ topics: inout Topics, _ turn: inout Turn) {
+        guard let (key, _) = revoke(id, from: session, &turn) else { return }
         noteProgress(of: key, &turn)
         dispatch(key, &topics, &turn)
     }
 
     /// Handles a message that did not reach its member. The message goes to another member, and the attempt does not
     /// count. This member gets no messages for a short time.
-    package mutating func declined(_ id: WorkID, by session: String, _ topics: inout Topics, _ turn: inout Turn) {
-        guard let (key, given) = takeBack(id, from: session, &turn) else { return }
+    package mutating func declined(_ id: DeliveryID, by session: String, _ topics: inout Topics, _ turn: inout Turn) {
+        guard let (key, given) = revoke(id, from: session, &turn) else { return }
         var work = given
         work.attempts -= 1
         dispatchers[key]!.putBack(work)
@@ -288,40 +288,40 @@ package struct QueueGroups {
         dispatch(key, &topics, &turn)
     }
 
-    private mutating func takeBack(
-        _ id: WorkID, from session: String, _ turn: inout Turn
+    private mutating func revoke(
+        _ id: DeliveryID, from session: String, _ turn: inout Turn
     ) -> (key: GroupKey, work: GroupDispatcher.Work)? {
-        guard id.origin == place.origin, let key = keysOfFlights[id.number],
-            let flight = dispatchers[key]?.takeBack(id.number, from: session)
+        guard id.origin == place.origin, let key = groupsOfDeliveries[id.number],
+            let flight = dispatchers[key]?.revoke(id.number, from: session)
         else { return nil }
-        endFlight(id.number, flight, &turn)
+        removeInFlight(id.number, flight, &turn)
         return (key, flight.work)
     }
 
     /// Forgets that a message is in flight, and cancels its timeout.
-    private mutating func endFlight(_ number: UInt64, _ flight: GroupDispatcher.Flight, _ turn: inout Turn) {
-        keysOfFlights[number] = nil
+    private mutating func removeInFlight(_ number: UInt64, _ flight: GroupDispatcher.InFlightMessage, _ turn: inout Turn) {
+        groupsOfDeliveries[number] = nil
         turn.cancel(.flight(number), at: flight.deadline)
     }
 
     /// Handles a message that its member did not acknowledge in time.
-    package mutating func flightExpired(_ number: UInt64, _ topics: inout Topics, _ turn: inout Turn) {
-        guard let key = keysOfFlights[number], let station = dispatchers[key]?.flights[number]?.station,
-            let flight = dispatchers[key]!.takeBack(number, from: station.session)
+    package mutating func ackTimeoutExpired(_ number: UInt64, _ topics: inout Topics, _ turn: inout Turn) {
+        guard let key = groupsOfDeliveries[number], let address = dispatchers[key]?.inFlight[number]?.address,
+            let flight = dispatchers[key]!.revoke(number, from: address.session)
         else { return }
-        endFlight(number, flight, &turn)
-        let id = WorkID(origin: place.origin, loop: place.loop, number: number)
+        removeInFlight(number, flight, &turn)
+        let id = DeliveryID(origin: place.origin, loop: place.loop, number: number)
         turn.emit(
-            .errand(
-                .recalled(id, from: station.connection, session: station.session), to: station.node,
-                loop: station.loop))
-        giveAgain(flight.work, of: key, because: "it was not acknowledged in time", &turn)
+            .peerMessage(
+                .ackTimedOut(id, from: address.connection, session: address.session), to: address.node,
+                loop: address.loop))
+        redeliver(flight.work, of: key, because: "it was not acknowledged in time", &turn)
         dispatch(key, &topics, &turn)
     }
 
     /// Retries a message that its member did not acknowledge. After the last attempt the message becomes a dead letter.
     /// In a group without acknowledgements, the message counts as delivered.
-    private mutating func giveAgain(
+    private mutating func redeliver(
         _ work: GroupDispatcher.Work, of key: GroupKey, because trouble: String, _ turn: inout Turn
     ) {
         // While this node was away, another node may have dispatched the message and received the acknowledgement.
@@ -341,7 +341,7 @@ package struct QueueGroups {
 
     /// Plans to resend an acknowledgement that did not reach the node that dispatched the message. Does nothing if that
     /// node is gone.
-    package mutating func tellAgain(_ id: WorkID, from session: String, _ turn: inout Turn) {
+    package mutating func resendAcknowledgement(_ id: DeliveryID, from session: String, _ turn: inout Turn) {
         guard untold.count < settings.groupsUntold, shares.hasSeenLately(id.origin) else { return }
         untold.append((id, session))
         wake(at: turn.now.monotonic + settings.groupRetry, &turn)
@@ -413,9 +413,9 @@ package struct QueueGroups {
     package var hasSettledShares: Bool { shares.settled != nil }
 
     /// Updates which living nodes are unreachable.
-    package mutating func reachChanged(_ nodes: Set<NodeID>, hasRegained: Bool, _ turn: inout Turn) {
+    package mutating func reachChanged(_ nodes: Set<NodeID>, hasRecovered: Bool, _ turn: inout Turn) {
         unreachable = nodes
-        guard hasRegained else { return }
+        guard hasRecovered else { return }
         // Messages that waited for members on these nodes can be sent now.
         restless.formUnion(dispatchers.keys)
         wake(at: turn.now.monotonic, &turn)
@@ -427,15 +427,15 @@ package struct QueueGroups {
     /// - Returns: the runs that count as alive; nil if nothing changed. Members on this loop can still acknowledge
     ///   messages of these runs.
     package mutating func takeOver(_ topics: inout Topics, _ turn: inout Turn) -> Set<Origin>? {
-        let living = shares.dueAt <= turn.now.monotonic ? settleShares(&topics, &turn) : nil
+        let living = shares.dueAt <= turn.now.monotonic ? rebalance(&topics, &turn) : nil
         for (id, session) in untold {
-            turn.emit(.errand(.workSettled(id, from: session), to: id.origin.node, loop: id.loop))
+            turn.emit(.peerMessage(.deliveryAcknowledged(id, from: session), to: id.origin.node, loop: id.loop))
         }
         untold = []
         return living
     }
 
-    private mutating func settleShares(_ topics: inout Topics, _ turn: inout Turn) -> Set<Origin>? {
+    private mutating func rebalance(_ topics: inout Topics, _ turn: inout Turn) -> Set<Origin>? {
         var given: [GroupKey: Set<Partition>] = [:]
         for key in dispatchers.keys where key.acknowledges {
             given[key] = Set(partitions(of: key, topics).filter { shares.included($0, of: key) })
@@ -473,7 +473,7 @@ package struct QueueGroups {
         dispatchers[key]!.taken = Cursor(offsets)
         // The result of a pending read would belong to the old position.
         dispatchers[key]!.read = nil
-        if dispatchers[key]!.isLevel { fallBehind(key, after: 0, &topics) } else { dispatchers[key]!.after = 0 }
+        if dispatchers[key]!.isCaughtUp { fallBehind(key, after: 0, &topics) } else { dispatchers[key]!.after = 0 }
     }
 
     /// Drops the messages of partitions that another node dispatches from now on.
@@ -482,8 +482,8 @@ package struct QueueGroups {
         for partition in partitions { dispatchers[key]!.skipped.removeAll(of: partition) }
         dispatchers[key]!.dropWaiting { partitions.contains($0.partition) }
         for number in dispatchers[key]!.numbers(where: { partitions.contains($0.work.partition) }) {
-            let session = dispatchers[key]!.flights[number]!.station.session
-            if let flight = dispatchers[key]!.takeBack(number, from: session) { endFlight(number, flight, &turn) }
+            let session = dispatchers[key]!.inFlight[number]!.address.session
+            if let flight = dispatchers[key]!.revoke(number, from: session) { removeInFlight(number, flight, &turn) }
         }
     }
 
@@ -533,7 +533,7 @@ package struct QueueGroups {
             dispatchers[key]!.dropWaiting { after.isSettled($0.offset, of: $0.partition) }
             let earlier = before.start.offsets.keys.filter { after.start[$0] < before.start[$0] }
             goBack(key, Set(earlier.filter { shares.includes($0, of: key) }), from: before, &topics)
-            readOn(key, &topics, &turn)
+            continueReading(key, &topics, &turn)
         }
     }
 
@@ -561,12 +561,12 @@ package struct QueueGroups {
         for (partition, offset) in record.done.offsets { taken.advance(partition, to: offset) }
         dispatchers[key] = GroupDispatcher(
             key: key, generation: record.generation, taken: taken,
-            members: members[key] ?? Roster(home: place.origin.node))
+            members: members[key] ?? LoadBalancer(home: place.origin.node))
         keysOfTopics[key.topic].append(key)
         if let time = records.scheduleRenewals(at: turn.now.monotonic) { wake(at: time, &turn) }
-        dispatchers[key]!.isLevel = true
+        dispatchers[key]!.isCaughtUp = true
         fallBehind(key, after: 0, &topics)
-        readOn(key, &topics, &turn)
+        continueReading(key, &topics, &turn)
     }
 
     /// Returns the records to write now. If the caller cannot write them, it must call ``recordsNotWritten(_:)``.

@@ -11,7 +11,7 @@ extension Shard {
     /// Does the scheduled work of the queue groups.
     mutating func groupsAreDue(_ turn: inout Turn) {
         guard groups.beginRound(at: turn.now.monotonic) else { return }
-        if let living = groups.takeOver(&topics, &turn) { memberships.forgetWork(ofRunsExcept: living) }
+        if let living = groups.takeOver(&topics, &turn) { memberships.forgetDeliveries(ofRunsExcept: living) }
         writeDeadLetters(&turn)
         let records = groups.takeRecords(&topics, &turn)
         if !records.isEmpty {
@@ -24,12 +24,12 @@ extension Shard {
     // MARK: Members
 
     /// Returns the reason why a connection cannot be a member of a group.
-    func groupRefusal(_ filter: TopicFilter, _ command: Command.Subscribe, _ slot: SessionIndex) -> Refusal? {
-        guard let wish = command.group else { return nil }
+    func groupRefusal(_ filter: TopicFilter, _ command: Command.Subscribe, _ sessionIndex: SessionIndex) -> Refusal? {
+        guard let options = command.group else { return nil }
         guard let name = filter.exact else {
             return .invalidMessage("\"group\" needs a topic's name: \"\(filter)\" is a wildcard")
         }
-        guard !wish.name.isEmpty, wish.name.utf8.count <= settings.textBytes else {
+        guard !options.name.isEmpty, options.name.utf8.count <= settings.textBytes else {
             return .invalidMessage("\"group\" must have 1 to \(settings.textBytes) bytes")
         }
         guard command.since == nil, command.conditions.isEmpty else {
@@ -38,13 +38,13 @@ extension Shard {
                     + "share all that comes")
         }
         guard let topic = topics.index(of: name) else { return .topicUnknown(name) }
-        if let refusal = consumeRefusal(slot, topic) { return refusal }
+        if let refusal = consumeRefusal(sessionIndex, topic) { return refusal }
         if topics[topic].definition.kind == .table {
             return .notSupported(
                 "topic \"\(name)\" is a table: its rows are for all who follow it, and \"group\" goes with streams")
         }
-        let key = GroupKey(name, wish)
-        if wish.acknowledges {
+        let key = GroupKey(name, options)
+        if options.acknowledges {
             if topics[topic].definition.durability == .memory {
                 return .notSupported(
                     "topic \"\(name)\" is kept in memory: \"group\" goes without \"ack\" there, since nothing would be left to "
@@ -59,30 +59,30 @@ extension Shard {
                         + "\(TopicName.maximumLengthWithDeadLetters), since dead letters go to "
                         + "\"\(TopicName.deadLetterPrefix)\" followed by the name")
             }
-            let principal = sessions[slot].principal
-            let isManager = access.decides(.manage, on: name, topics[topic].definition, for: principal) == nil
+            let principal = sessions[sessionIndex].principal
+            let isManager = access.refusal(of: .manage, on: name, topics[topic].definition, for: principal) == nil
             let refusal = groups.refusal(
                 of: key, to: principal.user, isManager: isManager, isAdmin: access.isAdmin(principal))
             if let refusal { return refusal }
         }
-        return memberships.refusal(name, sessions[slot].connection, announced: announcedCount)
+        return memberships.refusal(name, sessions[sessionIndex].connection, announced: announcedCount)
     }
 
     /// Records the start position of an acknowledging group on a majority of the nodes before the group gets its first
     /// member. From then on, the group loses no messages.
     mutating func recordGroup(
-        _ id: SubscribeTask.ID, _ slot: SessionIndex, _ turn: inout Turn
+        _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        guard let task = tasks[id], let name = task.filter.exact, let wish = task.group else { return }
+        guard let task = tasks[id], let name = task.filter.exact, let options = task.group else { return }
         tasks[id]!.isGroupRecorded = true
         let moment = ledger.heads(of: [name])
         deliver(moment.batch, &turn)
         guard tasks[id] != nil else { return }
         guard let topic = topics.index(of: name) else { return abandon(id, .topicUnknown(name), &turn) }
         let generation = topics[topic].definition.generation
-        let key = GroupKey(topic: name, name: wish.name, acknowledges: true)
+        let key = GroupKey(topic: name, name: options.name, acknowledges: true)
         let record = groups.recordToJoin(
-            key, generation: generation, user: sessions[slot].principal.user, start: moment.heads[0], &topics, &turn)
+            key, generation: generation, user: sessions[sessionIndex].principal.user, start: moment.heads[0], &topics, &turn)
         if let record {
             if find(GroupRecord.topic, &turn) == nil { _ = ledger.createTopic(Self.groupTopic) }
             if case .failure(let refusal)? = ledger.publish([record.draft(isAwaited: true)]).first {
@@ -110,42 +110,42 @@ extension Shard {
 
     /// Updates the group membership after a subscription has become live. A subscription without a group ends the
     /// membership.
-    mutating func settleMembership(
-        _ name: TopicName, _ wish: Command.GroupWish?, _ slot: SessionIndex, _ turn: inout Turn
+    mutating func updateMembership(
+        _ name: TopicName, _ options: Command.GroupOptions?, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        let participant = sessions[slot].participant
-        guard let wish else { return memberships.leave(name, participant, &turn) }
-        memberships.join(GroupKey(name, wish), ackTimeout: wish.patience, participant, &turn)
+        let participant = sessions[sessionIndex].participant
+        guard let options else { return memberships.leave(name, participant, &turn) }
+        memberships.join(GroupKey(name, options), ackTimeout: options.timeout, participant, &turn)
         memberships.begin(in: name, participant.connection, heads: topics[name]?.heads)
     }
 
     /// Delivers a message to the group member that was chosen for it, or declines the message.
-    mutating func show(_ work: WorkErrand, _ turn: inout Turn) {
+    mutating func show(_ work: GroupDelivery, _ turn: inout Turn) {
         let (connection, name) = (work.connection, work.key.topic)
-        guard let slot = sessions.index(of: connection), sessions[slot].name == work.session,
-            !sessions[slot].isCongested, memberships.accepts(work), let message = work.item.record.message,
+        guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name == work.session,
+            !sessions[sessionIndex].isCongested, memberships.accepts(work), let message = work.item.record.message,
             // This loop may still have an earlier topic with this name, because it has not processed the deletion yet.
             let topic = topics.index(of: name), topics[topic].definition.generation == message.generation
         else {
-            let declined = Errand.workDeclined(work.id, from: work.session)
-            return turn.emit(.errand(declined, to: work.id.origin.node, loop: work.id.loop))
+            let declined = PeerMessage.deliveryDeclined(work.id, from: work.session)
+            return turn.emit(.peerMessage(declined, to: work.id.origin.node, loop: work.id.loop))
         }
         var number: UInt64?
         if work.key.acknowledges {
             number = memberships.add(work, &turn)
         } else {
-            let settled = Errand.workSettled(work.id, from: work.session)
-            turn.emit(.errand(settled, to: work.id.origin.node, loop: work.id.loop))
+            let settled = PeerMessage.deliveryAcknowledged(work.id, from: work.session)
+            turn.emit(.peerMessage(settled, to: work.id.origin.node, loop: work.id.loop))
         }
-        if sessions[slot].followings[topic] != nil {
+        if sessions[sessionIndex].feeds[topic] != nil {
             let passed = memberships.takePassed(
-                &sessions[slot].followings[topic]!.unseen, before: message.offset,
+                &sessions[sessionIndex].feeds[topic]!.unseen, before: message.offset,
                 of: work.item.record.partition(of: message), connection, in: name)
             if !passed.offsets.isEmpty { turn.emit(.notify(connection, .cursor(name, passed))) }
         }
-        if tracing.isWatching { trace(work, slot, topic, &turn) }
+        if tracing.isWatching { trace(work, sessionIndex, topic, &turn) }
         counters.delivered += 1
-        let notice = WorkNotice(
+        let notice = DeliveryNotice(
             item: work.item, group: work.key.name, attempt: work.attempt, acknowledgementID: number)
         turn.emit(.notify(connection, .work(notice)))
     }

@@ -34,14 +34,14 @@ package struct Presence {
     ///
     /// - Parameter announced: the number of all memberships that this loop has announced, of any kind.
     package func refusal(
-        of filter: TopicFilter, _ wish: Command.PresenceWish, _ connection: ConnectionID, announced: Int
+        of filter: TopicFilter, _ options: Command.PresenceOptions, _ connection: ConnectionID, announced: Int
     ) -> Refusal? {
-        guard wish == .member || wish == .observer else { return nil }
+        guard options == .member || options == .observer else { return nil }
         guard let name = filter.exact else {
             return .invalidMessage("presence needs a topic's name: \"\(filter)\" is a wildcard")
         }
         let own = members[connection]
-        if wish == .observer || own?[name] != nil { return nil }
+        if options == .observer || own?[name] != nil { return nil }
         let limit = settings.presencesPerConnection
         guard own?.count ?? 0 < limit else { return .presenceLimit(limit) }
         return announced < settings.presences ? nil : .presenceLimit(settings.presences)
@@ -50,32 +50,32 @@ package struct Presence {
     /// Applies the presence options of a subscription that has just become active. They replace the options of the
     /// previous subscription to the same filter.
     package mutating func subscribed(
-        _ filter: TopicFilter, _ wish: Command.PresenceWish, before: Command.PresenceWish, _ participant: Participant,
+        _ filter: TopicFilter, _ options: Command.PresenceOptions, before: Command.PresenceOptions, _ participant: Participant,
         _ turn: inout Turn
     ) {
-        guard wish != before else { return }
-        unsubscribed(filter, before, participant, keepsMember: wish == .member, &turn)
-        guard wish != .none else { return }
+        guard options != before else { return }
+        unsubscribed(filter, before, participant, keepsMember: options == .member, &turn)
+        guard options != .none else { return }
         let connection = participant.connection
-        if wish != .observer { typingObservers.edit(filter) { $0.append(connection) } }
-        guard wish != .typing, let name = filter.exact else { return }
+        if options != .observer { typingObservers.edit(filter) { $0.append(connection) } }
+        guard options != .typing, let name = filter.exact else { return }
         observers[name].append(connection)
-        guard wish == .member else { return }
+        guard options == .member else { return }
         announcedCount += 1
         announce(name, PresenceEntry(user: participant.user, since: turn.now.wall), participant, &turn)
     }
 
     /// Removes the presence options of a subscription that has ended or changed.
     package mutating func unsubscribed(
-        _ filter: TopicFilter, _ wish: Command.PresenceWish, _ participant: Participant, keepsMember: Bool = false,
+        _ filter: TopicFilter, _ options: Command.PresenceOptions, _ participant: Participant, keepsMember: Bool = false,
         _ turn: inout Turn
     ) {
-        guard wish != .none else { return }
+        guard options != .none else { return }
         let connection = participant.connection
-        if wish != .observer { typingObservers.edit(filter) { $0.remove(connection) } }
-        guard wish != .typing, let name = filter.exact else { return }
+        if options != .observer { typingObservers.edit(filter) { $0.remove(connection) } }
+        guard options != .typing, let name = filter.exact else { return }
         observers[name].remove(connection)
-        guard wish == .member, !keepsMember, members[connection]?.removeValue(forKey: name) != nil else { return }
+        guard options == .member, !keepsMember, members[connection]?.removeValue(forKey: name) != nil else { return }
         if members[connection]?.isEmpty == true { members[connection] = nil }
         announcedCount -= 1
         turn.emit(.announce([.remove(PresenceKey(.member, in: name, connection: participant.session))]))

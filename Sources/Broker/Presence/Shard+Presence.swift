@@ -2,13 +2,13 @@ import Model
 
 extension Shard {
     mutating func setTyping(
-        _ name: TopicName, _ isTyping: Bool, _ state: [UInt8], _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
+        _ name: TopicName, _ isTyping: Bool, _ state: [UInt8], _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        let connection = sessions[slot].connection
-        guard authorize(.write, name, reference, slot, &turn) != nil else { return }
+        let connection = sessions[sessionIndex].connection
+        guard authorize(.write, name, reference, sessionIndex, &turn) != nil else { return }
         if !isTyping {
             presence.stopTyping(name, connection, &turn)
-        } else if !presence.startTyping(name, state, sessions[slot].participant, &turn) {
+        } else if !presence.startTyping(name, state, sessions[sessionIndex].participant, &turn) {
             return turn.refuse(.rateLimited, connection, reference)
         }
         turn.answer(.typingNoted(name), connection, reference)
@@ -25,7 +25,7 @@ extension Shard {
             case .member: presence.memberChanged(event, &turn)
             case .typing: typingChanged(event, &turn)
             case .responder: requests.responderChanged(event, &sessions, &turn)
-            case .worker: groups.memberChanged(event, &topics, &turn)
+            case .groupMember: groups.memberChanged(event, &topics, &turn)
             }
         }
     }
@@ -34,19 +34,19 @@ extension Shard {
         let name = event.key.place.topic
         guard let topic = topics.index(of: name) else { return }
         for connection in presence.typingObservers(of: name) {
-            guard let slot = sessions.index(of: connection), sessions[slot].name != event.key.connection,
-                readRefusal(slot, topic) == nil
+            guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name != event.key.connection,
+                readRefusal(sessionIndex, topic) == nil
             else { continue }
             turn.emit(.notify(connection, .typing(event)))
         }
     }
 
     mutating func listPresence(
-        _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
+        _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        guard authorize(.read, name, reference, slot, &turn) != nil else { return }
-        let id = turn.newRead(for: .presence(sessions[slot].connection, reference, name))
-        sessions[slot].deferReply()
+        guard authorize(.read, name, reference, sessionIndex, &turn) != nil else { return }
+        let id = turn.newRead(for: .presence(sessions[sessionIndex].connection, reference, name))
+        sessions[sessionIndex].deferReply()
         turn.emit(.presence(id, name, limit: settings.listedMembers))
     }
 

@@ -2,33 +2,33 @@ import Model
 
 extension Shard {
     mutating func startQuery(
-        _ query: Query, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
+        _ query: Query, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        let connection = sessions[slot].connection
+        let connection = sessions[sessionIndex].connection
         do throws(Refusal) { try queries.enqueue(query, reference, connection) } catch {
             return turn.refuse(error, connection, reference)
         }
-        sessions[slot].deferReply()
-        runQueries(slot, &turn)
+        sessions[sessionIndex].deferReply()
+        runQueries(sessionIndex, &turn)
     }
 
     /// Starts the queries of a session that can run now.
-    private mutating func runQueries(_ slot: SessionIndex, _ turn: inout Turn) {
-        while let next = queries.next(for: sessions[slot].connection) {
-            runQuery(next.query, next.reference, slot, &turn)
+    private mutating func runQueries(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        while let next = queries.next(for: sessions[sessionIndex].connection) {
+            runQuery(next.query, next.reference, sessionIndex, &turn)
         }
     }
 
     private mutating func runQuery(
-        _ query: Query, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
+        _ query: Query, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        let connection = sessions[slot].connection
+        let connection = sessions[sessionIndex].connection
         do throws(Refusal) {
             let statement = try SQLStatement(query.sql)
-            let topics = try readableTopics(of: statement, slot, &turn)
+            let topics = try readableTopics(of: statement, sessionIndex, &turn)
             let id = QueryID(rawValue: turn.nextNumber())
             queries.begin(RunningQuery(connection: connection, reference: reference, topics: topics), as: id)
-            let principal = sessions[slot].principal
+            let principal = sessions[sessionIndex].principal
             let viewer = access.isAdmin(principal) ? nil : principal
             turn.emit(
                 .query(
@@ -44,19 +44,19 @@ extension Shard {
 
     /// Returns the topics that a statement names. A topic that the session may not read is reported as unknown.
     private mutating func readableTopics(
-        of statement: SQLStatement, _ slot: SessionIndex, _ turn: inout Turn
+        of statement: SQLStatement, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) -> [TopicDefinition] {
         var topics: [TopicDefinition] = []
         var names: Set<String> = []
         for table in statement.tables where names.insert(table.name).inserted {
             var found: TopicDefinition?
             if let name = try? TopicName(table.name),
-                let topic = find(name, &turn), readRefusal(slot, topic) == nil
+                let topic = find(name, &turn), readRefusal(sessionIndex, topic) == nil
             {
                 found = self.topics[ifKnown: topic]?.definition
             }
             guard let found else { throw .tableUnknown(table.name) }
-            if found.name.text == ScheduleReport.topic, !access.isAdmin(sessions[slot].principal) {
+            if found.name.text == ScheduleReport.topic, !access.isAdmin(sessions[sessionIndex].principal) {
                 throw .notSupported(
                     "topic \"\(found.name)\" shows each user only what is about topics that they may read, and SQL needs all "
                         + "of it: read its history instead")
@@ -72,24 +72,24 @@ extension Shard {
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        guard let running = queries[id], let slot = sessions.index(of: running.connection) else { return }
+        guard let running = queries[id], let sessionIndex = sessions.index(of: running.connection) else { return }
         // While the query ran, a topic may have been deleted, or the session may have lost the permission to read it.
-        if let gone = running.topics.first(where: { !isReadable($0, slot) }) {
+        if let gone = running.topics.first(where: { !isReadable($0, sessionIndex) }) {
             turn.emit(.cancelQuery(id))
-            finishQuery(id, slot, &turn) { .refused(.tableUnknown(gone.name.text)) }
+            finishQuery(id, sessionIndex, &turn) { .refused(.tableUnknown(gone.name.text)) }
             return
         }
         if chunk.end != nil {
-            return finishQuery(id, slot, &turn) { .rows(chunk) }
+            return finishQuery(id, sessionIndex, &turn) { .rows(chunk) }
         }
         turn.answer(.rows(chunk), running.connection, running.reference)
-        queries.answered(id, chunk: chunk.number, isCongested: sessions[slot].isCongested, &turn)
+        queries.answered(id, chunk: chunk.number, isCongested: sessions[sessionIndex].isCongested, &turn)
     }
 
     /// Whether this generation of a topic still exists and the session may read it.
-    func isReadable(_ definition: TopicDefinition, _ slot: SessionIndex) -> Bool {
+    func isReadable(_ definition: TopicDefinition, _ sessionIndex: SessionIndex) -> Bool {
         guard let topic = topics.index(of: definition.name) else { return false }
-        return topics[topic].definition.generation == definition.generation && readRefusal(slot, topic) == nil
+        return topics[topic].definition.generation == definition.generation && readRefusal(sessionIndex, topic) == nil
     }
 
     /// Called when a query could not start, or failed.
@@ -98,13 +98,13 @@ extension Shard {
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        guard let running = queries[id], let slot = sessions.index(of: running.connection) else { return }
-        finishQuery(id, slot, &turn) { .refused(refusal) }
+        guard let running = queries[id], let sessionIndex = sessions.index(of: running.connection) else { return }
+        finishQuery(id, sessionIndex, &turn) { .refused(refusal) }
     }
 
     /// Sends the last reply of a query, and starts the next queued query.
     private mutating func finishQuery(
-        _ id: QueryID, _ slot: SessionIndex, _ turn: inout Turn,
+        _ id: QueryID, _ sessionIndex: SessionIndex, _ turn: inout Turn,
         reply: () -> Reply
     ) {
         guard let running = queries.remove(id) else { return }
@@ -113,13 +113,13 @@ extension Shard {
         case .refused(let refusal): turn.refuse(refusal, running.connection, running.reference)
         case let reply: turn.answer(reply, running.connection, running.reference)
         }
-        runQueries(slot, &turn)
+        runQueries(sessionIndex, &turn)
     }
 
     mutating func cancelQueries(
-        _ id: [UInt8], _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
+        _ id: [UInt8], _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        let connection = sessions[slot].connection
+        let connection = sessions[sessionIndex].connection
         var count = 0
         // Queued queries are cancelled first. Otherwise, one of them would start when a running query ends.
         for query in queries.removeWaiting(id, of: connection) {
@@ -130,7 +130,7 @@ extension Shard {
         for query in queries.running(id, of: connection) {
             turn.emit(.cancelQuery(query))
             let number = queries[query]!.chunks
-            finishQuery(query, slot, &turn) { .rows(.cancelled(number: number)) }
+            finishQuery(query, sessionIndex, &turn) { .rows(.cancelled(number: number)) }
             count += 1
         }
         turn.answer(.queriesCancelled(count), connection, reference)

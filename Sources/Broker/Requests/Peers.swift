@@ -17,23 +17,23 @@ package struct Peers {
         /// Nodes that have become unreachable, sorted.
         let lost: [NodeID]
         /// Nodes that are no longer unreachable: they can be reached again, or are no longer members. Sorted.
-        let regained: [NodeID]
+        let recovered: [NodeID]
         let hasEndedRuns: Bool
 
-        var isOfReach: Bool { !lost.isEmpty || !regained.isEmpty }
+        var isOfReach: Bool { !lost.isEmpty || !recovered.isEmpty }
     }
 
     /// Whether a node is alive and reachable.
     package func reaches(_ node: NodeID) -> Bool { !unreachable.contains(node) && runs.contains { $0.node == node } }
 
     mutating func update(_ peers: LivingPeers, at now: Now) -> Change {
-        let (lost, regained) = unreachable.update(Set(peers.unreachable), at: now.monotonic)
+        let (lost, recovered) = unreachable.update(Set(peers.unreachable), at: now.monotonic)
         let reached = Set(peers.runs.map(\.node)).subtracting(peers.unreachable)
         for node in Set(runs.map(\.node)).subtracting(reached) where lostSince[node] == nil {
             lostSince[node] = now.wall
         }
         for node in reached { lostSince[node] = nil }
         defer { (runs, ended) = (Set(peers.runs), peers.ended) }
-        return Change(lost: lost, regained: regained, hasEndedRuns: ended != peers.ended)
+        return Change(lost: lost, recovered: recovered, hasEndedRuns: ended != peers.ended)
     }
 }

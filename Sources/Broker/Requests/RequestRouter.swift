@@ -10,13 +10,13 @@ import Model
 /// A responder answers with a number that is only valid on its own connection.
 package struct RequestRouter {
     private let settings: ShardSettings
-    private let place: ShardPlace
+    private let place: ShardLocation
     /// The pending requests of this loop's clients.
     private var requests: [UInt64: PendingRequest] = [:]
     /// The total size of their payloads.
     private var requestBytes = 0
     /// The responders on all nodes, by topic.
-    private var responders: [TopicName: Roster<Responder>] = [:]
+    private var responders: [TopicName: LoadBalancer<Responder>] = [:]
     /// Only connections that send or answer requests. Most do neither.
     private var clients: [ConnectionID: Client] = [:]
     /// The number of responders that this loop has announced.
@@ -25,7 +25,7 @@ package struct RequestRouter {
     private struct Client {
         /// The topics whose requests this client answers. The value says whether the subscription is active, so that it
         /// can receive requests.
-        var posts: [TopicName: Bool] = [:]
+        var registrations: [TopicName: Bool] = [:]
         /// The numbers of the client's own pending requests.
         var asked: Set<UInt64> = []
         /// The requests that the client must still answer, by the numbers that it uses for them.
@@ -33,10 +33,10 @@ package struct RequestRouter {
         /// The size of the replies that were sent to the client since its connection last had room.
         var unreadBytes = 0
 
-        var isEmpty: Bool { posts.isEmpty && asked.isEmpty && open.isEmpty }
+        var isEmpty: Bool { registrations.isEmpty && asked.isEmpty && open.isEmpty }
     }
 
-    package init(settings: ShardSettings, place: ShardPlace) {
+    package init(settings: ShardSettings, place: ShardLocation) {
         self.settings = settings
         self.place = place
     }
@@ -45,9 +45,9 @@ package struct RequestRouter {
 
     /// Why a connection may not send another request; nil if it may.
     package func refusal(of command: Command.Ask, from connection: ConnectionID) -> Refusal? {
-        guard command.patience > .zero, command.patience <= settings.longestRequest else {
+        guard command.timeout > .zero, command.timeout <= settings.longestRequest else {
             return .invalidMessage(
-                "\"timeout\" is \(command.patience.milliseconds); it must be 1 to "
+                "\"timeout\" is \(command.timeout.milliseconds); it must be 1 to "
                     + "\(settings.longestRequest.milliseconds) milliseconds")
         }
         guard clients[connection]?.asked.count ?? 0 < settings.requestsPerConnection else {
@@ -60,18 +60,18 @@ package struct RequestRouter {
     }
 
     package mutating func ask(
-        _ command: Command.Ask, _ reference: RequestReference, _ slot: SessionIndex, avoiding peers: Peers,
+        _ command: Command.Ask, _ reference: RequestReference, _ sessionIndex: SessionIndex, avoiding peers: Peers,
         _ sessions: inout Sessions, _ turn: inout Turn
     ) {
-        let (connection, user) = (sessions[slot].connection, sessions[slot].principal.user)
+        let (connection, user) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal.user)
         let number = turn.nextNumber()
-        let deadline = turn.now.monotonic + command.patience
+        let deadline = turn.now.monotonic + command.timeout
         requests[number] = PendingRequest(
             connection: connection, reference: reference, topic: command.topic, deadline: deadline,
             payload: command.payload, user: user)
         requestBytes += command.payload.count
         clients[connection, default: Client()].asked.insert(number)
-        sessions[slot].deferReply()
+        sessions[sessionIndex].deferReply()
         turn.expire(.request(number), at: deadline)
         assign(number, avoiding: peers, &sessions, &turn)
     }
@@ -84,8 +84,8 @@ package struct RequestRouter {
     ) {
         guard let request = requests[number] else { return }
         responders[request.topic]?.avoid(peers.unreachable.nodes)
-        let chosen = responders[request.topic]?.choose { !request.tried.contains($0.station.session) }
-        guard let station = chosen else {
+        let chosen = responders[request.topic]?.choose { !request.tried.contains($0.address.session) }
+        guard let address = chosen else {
             let failure: RequestFailure =
                 if request.hasMetBusy {
                     .allBusy(request.topic)
@@ -96,13 +96,13 @@ package struct RequestRouter {
                 }
             return fail(number, failure, &sessions, &turn)
         }
-        responders[request.topic]!.edit(station.session) { $0.requests.insert(number) }
-        requests[number]!.responder = station
-        let errand = RequestErrand(
-            id: RequestID(origin: place.origin, loop: place.loop, number: number), connection: station.connection,
-            session: station.session, topic: request.topic, user: request.user,
-            patience: max(.milliseconds(1), request.deadline - turn.now.monotonic), payload: request.payload)
-        turn.emit(.errand(.request(errand), to: station.node, loop: station.loop))
+        responders[request.topic]!.edit(address.session) { $0.requests.insert(number) }
+        requests[number]!.responder = address
+        let peerMessage = RoutedRequest(
+            id: RequestID(origin: place.origin, loop: place.loop, number: number), connection: address.connection,
+            session: address.session, topic: request.topic, user: request.user,
+            timeout: max(.milliseconds(1), request.deadline - turn.now.monotonic), payload: request.payload)
+        turn.emit(.peerMessage(.request(peerMessage), to: address.node, loop: address.loop))
     }
 
     /// Handles one part of the answer to a request of this loop.
@@ -110,13 +110,13 @@ package struct RequestRouter {
         _ id: RequestID, _ payload: [UInt8], isLast: Bool, from session: String, _ sessions: inout Sessions,
         _ turn: inout Turn
     ) {
-        guard let request = request(id, of: session), let slot = sessions.index(of: request.connection) else { return }
+        guard let request = request(id, of: session), let sessionIndex = sessions.index(of: request.connection) else { return }
         if !payload.isEmpty {
             let bytes = request.replyBytes + payload.count
             guard bytes <= settings.replyBytes else {
                 return abort(id.number, .answerTooLong(settings.replyBytes), &sessions, &turn)
             }
-            if sessions[slot].isCongested {
+            if sessions[sessionIndex].isCongested {
                 clients[request.connection]!.unreadBytes += payload.count
                 guard clients[request.connection]!.unreadBytes <= settings.replyBytes else {
                     return abort(id.number, .unread, &sessions, &turn)
@@ -143,7 +143,7 @@ package struct RequestRouter {
     /// Handles a responder that will not answer a request, or will not complete the answer. If it did not receive the
     /// request, another responder gets it.
     package mutating func unanswered(
-        _ id: RequestID, _ reason: Errand.Reason, from session: String, avoiding peers: Peers,
+        _ id: RequestID, _ reason: PeerMessage.Reason, from session: String, avoiding peers: Peers,
         _ sessions: inout Sessions, _ turn: inout Turn
     ) {
         guard let request = request(id, of: session) else { return }
@@ -157,12 +157,12 @@ package struct RequestRouter {
 
     /// Handles a request that did not reach its responder. Another responder gets it.
     package mutating func lost(
-        _ errand: RequestErrand, avoiding peers: Peers, _ sessions: inout Sessions, _ turn: inout Turn
+        _ peerMessage: RoutedRequest, avoiding peers: Peers, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
-        guard let node = requests[errand.id.number]?.responder?.node else { return }
+        guard let node = requests[peerMessage.id.number]?.responder?.node else { return }
         // If the node is reachable, the request was dropped because too much is waiting to be sent there.
-        let reason: Errand.Reason = peers.reaches(node) ? .busy : .absent
-        unanswered(errand.id, reason, from: errand.session, avoiding: peers, &sessions, &turn)
+        let reason: PeerMessage.Reason = peers.reaches(node) ? .busy : .absent
+        unanswered(peerMessage.id, reason, from: peerMessage.session, avoiding: peers, &sessions, &turn)
     }
 
     /// Handles a request that was not answered completely before its timeout.
@@ -183,10 +183,10 @@ package struct RequestRouter {
         let (topic, session) = (event.key.place.topic, event.key.connection)
         switch event.what {
         case .joined, .updated:
-            guard let station = Station(event) else { return }
+            guard let address = ConnectionAddress(event) else { return }
             let requests = responders[topic]?[session]?.requests ?? []
-            responders[topic, default: Roster(home: place.origin.node)].insert(
-                Responder(station: station, requests: requests))
+            responders[topic, default: LoadBalancer(home: place.origin.node)].insert(
+                Responder(address: address, requests: requests))
         case .left:
             let orphaned = responders[topic]?.remove(session)?.requests ?? []
             if responders[topic]?.isEmpty == true { responders[topic] = nil }
@@ -218,12 +218,12 @@ package struct RequestRouter {
     }
 
     private func withdraw(_ number: UInt64, _ request: PendingRequest, _ turn: inout Turn) {
-        guard let station = request.responder else { return }
+        guard let address = request.responder else { return }
         let id = RequestID(origin: place.origin, loop: place.loop, number: number)
         turn.emit(
-            .errand(
-                .withdrawn(id, from: station.connection, session: station.session), to: station.node,
-                loop: station.loop))
+            .peerMessage(
+                .withdrawn(id, from: address.connection, session: address.session), to: address.node,
+                loop: address.loop))
     }
 
     private mutating func remove(
@@ -231,7 +231,7 @@ package struct RequestRouter {
     ) -> PendingRequest? {
         guard let request = requests.removeValue(forKey: number) else { return nil }
         requestBytes -= request.payload.count
-        if let station = request.responder { relieve(station.session, of: number, request.topic) }
+        if let address = request.responder { relieve(address.session, of: number, request.topic) }
         turn.cancel(.request(number), at: request.deadline)
         edit(request.connection) { $0.asked.remove(number) }
         sessions.completeDeferredReply(of: request.connection)
@@ -257,13 +257,13 @@ package struct RequestRouter {
     }
 
     /// Cancels the requests of a closing connection, and removes it as a responder.
-    package mutating func closed(_ slot: SessionIndex, _ sessions: inout Sessions, _ turn: inout Turn) {
-        let connection = sessions[slot].connection
+    package mutating func closed(_ sessionIndex: SessionIndex, _ sessions: inout Sessions, _ turn: inout Turn) {
+        let connection = sessions[sessionIndex].connection
         guard !clients.isEmpty, let client = clients[connection] else { return }
         for number in client.asked.sorted() {
             if let request = remove(number, &sessions, &turn) { withdraw(number, request, &turn) }
         }
-        for name in client.posts.keys.sorted() { leavePost(name, sessions[slot].participant, &turn) }
+        for name in client.registrations.keys.sorted() { unregisterResponder(name, sessions[sessionIndex].participant, &turn) }
     }
 
     // MARK: Answering
@@ -271,54 +271,54 @@ package struct RequestRouter {
     /// Why a connection may not respond in another topic; nil if it may, or if it already does.
     ///
     /// - Parameter announced: the number of all memberships that this loop has announced, of any kind.
-    package func postRefusal(_ name: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
-        if clients[connection]?.posts[name] != nil { return nil }
+    package func registrationRefusal(_ name: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
+        if clients[connection]?.registrations[name] != nil { return nil }
         let limit = settings.presencesPerConnection
-        guard (clients[connection]?.posts.count ?? 0) < limit else { return .presenceLimit(limit) }
+        guard (clients[connection]?.registrations.count ?? 0) < limit else { return .presenceLimit(limit) }
         return announced < settings.presences ? nil : .presenceLimit(settings.presences)
     }
 
     /// Announces a connection as a responder for a topic. It gets no requests until its subscription is active.
-    package mutating func takePost(_ name: TopicName, _ participant: Participant, _ turn: inout Turn) {
-        guard clients[participant.connection]?.posts[name] == nil else { return }
-        clients[participant.connection, default: Client()].posts[name] = false
+    package mutating func registerResponder(_ name: TopicName, _ participant: Participant, _ turn: inout Turn) {
+        guard clients[participant.connection]?.registrations[name] == nil else { return }
+        clients[participant.connection, default: Client()].registrations[name] = false
         announcedCount += 1
-        let station = Station(participant, at: place)
-        let entry = PresenceEntry(user: participant.user, since: turn.now.wall, state: station.announcement)
+        let address = ConnectionAddress(participant, at: place)
+        let entry = PresenceEntry(user: participant.user, since: turn.now.wall, state: address.announcement)
         turn.emit(.announce([.set(PresenceKey(.responder, in: name, connection: participant.session), entry)]))
     }
 
     /// Marks a responder's subscription as active, so that it can receive requests.
-    package mutating func beginPost(_ name: TopicName, _ participant: Participant, _ turn: inout Turn) {
-        takePost(name, participant, &turn)
-        clients[participant.connection]!.posts[name] = true
+    package mutating func activateResponder(_ name: TopicName, _ participant: Participant, _ turn: inout Turn) {
+        registerResponder(name, participant, &turn)
+        clients[participant.connection]!.registrations[name] = true
     }
 
     /// Removes a connection as a responder for a topic. The requests that it has not answered fail.
-    package mutating func leavePost(_ name: TopicName, _ participant: Participant, _ turn: inout Turn) {
+    package mutating func unregisterResponder(_ name: TopicName, _ participant: Participant, _ turn: inout Turn) {
         let (connection, session) = (participant.connection, participant.session)
-        guard !clients.isEmpty, clients[connection]?.posts[name] != nil else { return }
+        guard !clients.isEmpty, clients[connection]?.registrations[name] != nil else { return }
         announcedCount -= 1
         for number in clients[connection]!.open.numbers(of: name) {
             let id = clients[connection]!.open[number]!.id
-            turn.emit(.errand(.unanswered(id, .gone, from: session), to: id.origin.node, loop: id.loop))
+            turn.emit(.peerMessage(.unanswered(id, .gone, from: session), to: id.origin.node, loop: id.loop))
             endOpen(number, of: connection, &turn)
         }
-        edit(connection) { $0.posts[name] = nil }
+        edit(connection) { $0.registrations[name] = nil }
         turn.emit(.announce([.remove(PresenceKey(.responder, in: name, connection: session))]))
     }
 
     /// Delivers a request to its responder, or reports why it cannot be delivered.
-    package mutating func show(_ request: RequestErrand, _ sessions: Sessions, _ turn: inout Turn) {
+    package mutating func show(_ request: RoutedRequest, _ sessions: Sessions, _ turn: inout Turn) {
         let connection = request.connection
-        guard let slot = sessions.index(of: connection), sessions[slot].name == request.session,
-            clients[connection]?.posts[request.topic] == true
+        guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name == request.session,
+            clients[connection]?.registrations[request.topic] == true
         else { return decline(request, .absent, &turn) }
-        guard !sessions[slot].isCongested, clients[connection]!.open.count < settings.openRequestsPerConnection else {
+        guard !sessions[sessionIndex].isCongested, clients[connection]!.open.count < settings.openRequestsPerConnection else {
             return decline(request, .busy, &turn)
         }
         let number = turn.nextNumber()
-        let deadline = turn.now.monotonic + request.patience
+        let deadline = turn.now.monotonic + request.timeout
         clients[connection]!.open.insert(.init(id: request.id, topic: request.topic, deadline: deadline), as: number)
         turn.expire(.openRequest(connection, number), at: deadline)
         let notice = RequestNotice(
@@ -326,9 +326,9 @@ package struct RequestRouter {
         turn.emit(.notify(connection, .request(notice)))
     }
 
-    private func decline(_ request: RequestErrand, _ reason: Errand.Reason, _ turn: inout Turn) {
+    private func decline(_ request: RoutedRequest, _ reason: PeerMessage.Reason, _ turn: inout Turn) {
         turn.emit(
-            .errand(
+            .peerMessage(
                 .unanswered(request.id, reason, from: request.session), to: request.id.origin.node,
                 loop: request.id.loop))
     }
@@ -349,20 +349,20 @@ package struct RequestRouter {
             return turn.refuse(refusal, connection, reference)
         }
         if command.isLast { endOpen(command.replyTo, of: connection, &turn) }
-        for errand in errands(for: command, to: open.id, from: session) {
-            turn.emit(.errand(errand, to: open.id.origin.node, loop: open.id.loop))
+        for peerMessage in peerMessages(for: command, to: open.id, from: session) {
+            turn.emit(.peerMessage(peerMessage, to: open.id.origin.node, loop: open.id.loop))
         }
         turn.answer(.requested(.replyTaken(command.replyTo)), connection, reference)
     }
 
-    /// The errands that report a reply to the requester's event loop.
-    private func errands(for command: Command.RequestReply, to id: RequestID, from session: String) -> [Errand] {
+    /// The peer messages that report a reply to the requester's event loop.
+    private func peerMessages(for command: Command.RequestReply, to id: RequestID, from session: String) -> [PeerMessage] {
         guard let failure = command.failure else {
             return [.reply(id, payload: command.payload, isLast: command.isLast, from: session)]
         }
-        let failed = Errand.failed(id, failure, from: session)
+        let failed = PeerMessage.failed(id, failure, from: session)
         // Nodes with an older version do not understand `failed`. They end the request when they get `unanswered`.
-        // Newer nodes have already ended it and ignore the second errand.
+        // Newer nodes have already ended it and ignore the second peer message.
         return id.origin.node == place.origin.node ? [failed] : [failed, .unanswered(id, .gone, from: session)]
     }
 
@@ -370,7 +370,7 @@ package struct RequestRouter {
     package mutating func withdrawn(
         _ id: RequestID, from connection: ConnectionID, session: String, _ sessions: Sessions, _ turn: inout Turn
     ) {
-        guard let slot = sessions.index(of: connection), sessions[slot].name == session,
+        guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name == session,
             let number = clients[connection]?.open.number(of: id)
         else { return }
         endOpen(number, of: connection, &turn)
@@ -398,7 +398,7 @@ package struct RequestRouter {
 
 /// A connection that answers a topic's requests.
 private struct Responder: Assignee {
-    let station: Station
+    let address: ConnectionAddress
     /// The requests from this loop's clients that the responder must still answer.
     var requests: Set<UInt64> = []
 
@@ -416,7 +416,7 @@ private struct PendingRequest {
     let payload: [UInt8]
     let user: String
     /// The responder that has the request now.
-    var responder: Station?
+    var responder: ConnectionAddress?
     /// The sessions that declined the request.
     var tried: Set<String> = []
     /// Whether any of them declined because it was busy.

@@ -2,10 +2,10 @@ import Model
 
 extension Shard {
     mutating func request(
-        _ command: Command.Ask, _ reference: RequestReference, _ slot: SessionIndex,
+        _ command: Command.Ask, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
-        let (connection, principal) = (sessions[slot].connection, sessions[slot].principal)
+        let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
         do throws(Refusal) {
             guard let topic = find(command.topic, &turn) else {
                 // Every client may know that a system topic (`$…`) does not exist.
@@ -13,22 +13,22 @@ extension Shard {
                 throw access.refusalOfMissing(command.topic, .write, for: principal)
             }
             let refusal =
-                access.decidesRequest(on: command.topic, topics[topic].definition, for: principal)
+                access.requestRefusal(on: command.topic, topics[topic].definition, for: principal)
                 ?? requests.refusal(of: command, from: connection)
             if let refusal { throw refusal }
         } catch {
             return turn.refuse(error, connection, reference)
         }
-        requests.ask(command, reference, slot, avoiding: peers, &sessions, &turn)
+        requests.ask(command, reference, sessionIndex, avoiding: peers, &sessions, &turn)
     }
 
     /// Returns the reason why a connection cannot answer a topic's requests.
-    func respondRefusal(_ filter: TopicFilter, _ slot: SessionIndex) -> Refusal? {
+    func respondRefusal(_ filter: TopicFilter, _ sessionIndex: SessionIndex) -> Refusal? {
         guard let name = filter.exact else {
             return .invalidMessage("\"respond\" needs a topic's name: \"\(filter)\" is a wildcard")
         }
-        if let topic = topics.index(of: name), let refusal = answerRefusal(slot, topic) { return refusal }
-        return requests.postRefusal(name, sessions[slot].connection, announced: announcedCount)
+        if let topic = topics.index(of: name), let refusal = answerRefusal(sessionIndex, topic) { return refusal }
+        return requests.registrationRefusal(name, sessions[sessionIndex].connection, announced: announcedCount)
     }
 
     /// How many presence entries this loop has announced: members of topics, responders, and members of queue groups.
@@ -40,8 +40,8 @@ extension Shard {
             switch item {
             case .request(let number): requests.expired(number, &sessions, &turn)
             case .openRequest(let connection, let number): requests.openExpired(number, of: connection)
-            case .openWork(let connection, let number): memberships.expired(number, of: connection)
-            case .flight(let number): groups.flightExpired(number, &topics, &turn)
+            case .openDelivery(let connection, let number): memberships.expired(number, of: connection)
+            case .flight(let number): groups.ackTimeoutExpired(number, &topics, &turn)
             }
         }
     }
@@ -56,10 +56,10 @@ extension Shard {
     // MARK: Messages between event loops
 
     /// Handles a message from another event loop.
-    package mutating func receive(_ errand: Errand, at now: Now, into effects: inout [ShardEffect]) {
+    package mutating func receive(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        switch errand {
+        switch peerMessage {
         case .request(let request): requests.show(request, sessions, &turn)
         case .reply(let id, let payload, let isLast, let session):
             requests.replied(id, payload, isLast: isLast, from: session, &sessions, &turn)
@@ -69,10 +69,10 @@ extension Shard {
         case .withdrawn(let id, let connection, let session):
             requests.withdrawn(id, from: connection, session: session, sessions, &turn)
         case .work(let work): show(work, &turn)
-        case .workSettled(let id, let session): groups.acknowledged(id, by: session, &topics, &turn)
-        case .workDeclined(let id, let session): groups.declined(id, by: session, &topics, &turn)
-        case .recalled(let id, let connection, let session):
-            guard let slot = sessions.index(of: connection), sessions[slot].name == session else { return }
+        case .deliveryAcknowledged(let id, let session): groups.acknowledged(id, by: session, &topics, &turn)
+        case .deliveryDeclined(let id, let session): groups.declined(id, by: session, &topics, &turn)
+        case .ackTimedOut(let id, let connection, let session):
+            guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name == session else { return }
             memberships.recall(id, from: connection, &turn)
         case .trace(let order): watch(order, &turn)
         case .traced(let report): traced(report, &turn)
@@ -82,15 +82,15 @@ extension Shard {
 
     /// Called when a message to another event loop could not be delivered. Whatever waits for its effect must not wait
     /// any longer.
-    package mutating func lost(_ errand: Errand, at now: Now, into effects: inout [ShardEffect]) {
+    package mutating func lost(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        switch errand {
+        switch peerMessage {
         case .request(let request): requests.lost(request, avoiding: peers, &sessions, &turn)
         case .work(let work): groups.declined(work.id, by: work.session, &topics, &turn)
         case .reply(let id, _, _, let session): requests.replyLost(id, from: session, sessions, &turn)
-        case .workSettled(let id, let session): groups.tellAgain(id, from: session, &turn)
-        case .failed, .unanswered, .withdrawn, .workDeclined, .recalled, .trace, .traced, .users: break
+        case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)
+        case .failed, .unanswered, .withdrawn, .deliveryDeclined, .ackTimedOut, .trace, .traced, .users: break
         }
     }
 }

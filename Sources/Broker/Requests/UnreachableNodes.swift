@@ -17,10 +17,10 @@ struct UnreachableNodes {
     /// Replaces the set of unreachable nodes.
     ///
     /// - Returns: the nodes that became unreachable and those that no longer are, sorted.
-    mutating func update(_ nodes: Set<NodeID>, at now: MonotonicTime) -> (lost: [NodeID], regained: [NodeID]) {
-        let change = (lost: nodes.subtracting(self.nodes).sorted(), regained: self.nodes.subtracting(nodes).sorted())
+    mutating func update(_ nodes: Set<NodeID>, at now: MonotonicTime) -> (lost: [NodeID], recovered: [NodeID]) {
+        let change = (lost: nodes.subtracting(self.nodes).sorted(), recovered: self.nodes.subtracting(nodes).sorted())
         for node in change.lost { since[node] = now }
-        for node in change.regained { since[node] = nil }
+        for node in change.recovered { since[node] = nil }
         self.nodes = nodes
         return change
     }

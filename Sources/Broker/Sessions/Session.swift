@@ -10,19 +10,19 @@ package struct Session {
     let dialect: String
     /// Whether the client was warned that its token will expire soon.
     var isToldOfExpiry = false
-    var subscriptions = FewDictionary<TopicFilter, Subscription>()
+    var subscriptions = SmallDictionary<TopicFilter, Subscription>()
     /// The subscriptions whose filters have a wildcard.
     var wildcards: Set<TopicFilter> = []
     /// The number of stored cursors for topics that this loop does not know yet. While a subscription is being set up,
     /// all cursors from the client count.
-    var unmetPlaces = 0
+    var pendingCursorEntries = 0
     /// The subscriptions that are being set up, by filter.
     var tasks: [TopicFilter: Set<SubscribeTask.ID>] = [:]
     /// The conditions of the session's filters. Those of a branch are counted at its root connection.
     var selectors = SelectorStore()
     /// The connection to which a branch belongs; nil if this is not a branch.
     let root: ConnectionID?
-    var followings = FewDictionary<TopicIndex, Following>()
+    var feeds = SmallDictionary<TopicIndex, TopicFeed>()
     /// Whether the connection's outbound queue is over its limit.
     var isCongested = false
     /// Whether the client has not logged in yet. Until then it can do nothing else.
@@ -56,13 +56,13 @@ package struct Session {
         let selector: Selector
         /// Whether the other nodes were told that this node needs the messages.
         var holdsInterest: Bool
-        let presence: Command.PresenceWish
+        let presence: Command.PresenceOptions
         let responds: Bool
         /// Whether the subscription belongs to a member of a queue group. The group then decides which messages it
         /// gets.
         let isMember: Bool
         /// Start positions in topics that match the wildcard but are not known to this loop yet.
-        var unmet: [TopicName: Cursor] = [:]
+        var pendingCursors: [TopicName: Cursor] = [:]
     }
 
     /// A read that waits for its turn.

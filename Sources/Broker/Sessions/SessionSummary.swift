@@ -51,5 +51,5 @@ extension Shard {
     }
 
     /// Why a principal may not see the node's metrics and connections; nil if it may.
-    package func refusalOfMonitoring(to principal: Principal) -> Refusal? { access.decidesMonitoring(for: principal) }
+    package func refusalOfMonitoring(to principal: Principal) -> Refusal? { access.monitoringRefusal(for: principal) }
 }

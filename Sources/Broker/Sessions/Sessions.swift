@@ -1,6 +1,6 @@
 import Model
 
-/// The slot of a session, which is the index of its connection. Slots are reused after a session is closed.
+/// The index of a session in a shard. It equals the index of its connection, and is reused after a session is closed.
 package struct SessionIndex: Hashable, Comparable {
     fileprivate let rawValue: UInt32
 
@@ -10,9 +10,9 @@ package struct SessionIndex: Hashable, Comparable {
 /// The sessions of one event loop. They can be found by connection or by user.
 package struct Sessions {
     /// By the index of the connection.
-    private var slots: [Session?] = []
+    private var storage: [Session?] = []
     /// The sessions of each user who is logged in.
-    private var ofUsers: [String: FewDictionary<ConnectionID, Void>] = [:]
+    private var ofUsers: [String: SmallDictionary<ConnectionID, Void>] = [:]
     /// Increases when the first session of a user starts, and when the last one ends.
     private(set) var usersVersion: UInt64 = 0
     /// Sessions that ended recently.
@@ -20,41 +20,41 @@ package struct Sessions {
 
     package init() {}
 
-    package var count: Int { slots.count { $0 != nil } }
+    package var count: Int { storage.count { $0 != nil } }
 
     /// All open sessions, in order.
     package var indexes: [SessionIndex] {
-        slots.indices.filter { slots[$0] != nil }.map { SessionIndex(rawValue: UInt32($0)) }
+        storage.indices.filter { storage[$0] != nil }.map { SessionIndex(rawValue: UInt32($0)) }
     }
 
     /// The session of a connection; nil if the connection is not open.
     package func index(of connection: ConnectionID) -> SessionIndex? {
-        let slot = Int(connection.index)
-        guard slot < slots.count, slots[slot]?.connection == connection else { return nil }
+        let sessionIndex = Int(connection.index)
+        guard sessionIndex < storage.count, storage[sessionIndex]?.connection == connection else { return nil }
         return SessionIndex(rawValue: connection.index)
     }
 
     /// An open session.
     subscript(session: SessionIndex) -> Session {
-        _read { yield slots[Int(session.rawValue)]! }
-        _modify { yield &slots[Int(session.rawValue)]! }
+        _read { yield storage[Int(session.rawValue)]! }
+        _modify { yield &storage[Int(session.rawValue)]! }
     }
 
     /// A session that may be closed; nil if it is.
     subscript(ifOpen session: SessionIndex) -> Session? {
-        _read { yield slots[Int(session.rawValue)] }
+        _read { yield storage[Int(session.rawValue)] }
     }
 
     @discardableResult
     package mutating func insert(_ session: Session) -> SessionIndex {
-        let slot = Int(session.connection.index)
-        while slots.count <= slot {
+        let sessionIndex = Int(session.connection.index)
+        while storage.count <= sessionIndex {
             // Grow by an eighth instead of doubling. With many clients, unused memory costs more than the extra copies.
-            if slots.count == slots.capacity { slots.reserveCapacity(slots.count + slots.count / 8 + 64) }
-            slots.append(nil)
+            if storage.count == storage.capacity { storage.reserveCapacity(storage.count + storage.count / 8 + 64) }
+            storage.append(nil)
         }
-        precondition(slots[slot] == nil, "a connection's index is used again only after its predecessor was closed")
-        slots[slot] = session
+        precondition(storage[sessionIndex] == nil, "a connection's index is used again only after its predecessor was closed")
+        storage[sessionIndex] = session
         let index = SessionIndex(rawValue: session.connection.index)
         noteUser(of: index)
         return index
@@ -62,7 +62,7 @@ package struct Sessions {
 
     package mutating func remove(_ session: SessionIndex) {
         forgetUser(of: session)
-        slots[Int(session.rawValue)] = nil
+        storage[Int(session.rawValue)] = nil
     }
 
     /// Records that a request of the connection no longer waits for a reply.
@@ -108,7 +108,7 @@ package struct Sessions {
         let (principal, connection) = (self[session].principal, self[session].connection)
         guard !principal.isAnonymous, self[session].dialect != Session.requestDialect else { return }
         if ofUsers[principal.user] == nil { usersVersion += 1 }
-        ofUsers[principal.user, default: FewDictionary()][connection] = ()
+        ofUsers[principal.user, default: SmallDictionary()][connection] = ()
     }
 
     private mutating func forgetUser(of session: SessionIndex) {

@@ -17,8 +17,8 @@ extension Shard {
         var session = Session(connection: connection, name: name, principal: known, dialect: dialect)
         pacing.opened(connection, rate: rate, at: turn.now.monotonic)
         session.isUnauthenticated = principal == nil
-        let slot = sessions.insert(session)
-        scheduleExpiry(slot, &turn)
+        let sessionIndex = sessions.insert(session)
+        scheduleExpiry(sessionIndex, &turn)
         let limit = principal == nil ? settings.firstMessageLimit : nil
         if let limit { turn.schedule(.firstMessage(connection), at: turn.now.monotonic + limit) }
         turn.emit(.notify(connection, .opened(session: name, known, authenticateWithin: limit)))
@@ -45,10 +45,10 @@ extension Shard {
     ) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        guard let parent = sessions.index(of: connection), let slot = sessions.index(of: branch) else { return }
-        sessions.setPrincipal(sessions[parent].principal, of: slot)
-        sessions[slot].isUnauthenticated = sessions[parent].isUnauthenticated
-        checkAccess(slot, &turn)
+        guard let parent = sessions.index(of: connection), let sessionIndex = sessions.index(of: branch) else { return }
+        sessions.setPrincipal(sessions[parent].principal, of: sessionIndex)
+        sessions[sessionIndex].isUnauthenticated = sessions[parent].isUnauthenticated
+        checkAccess(sessionIndex, &turn)
     }
 
     /// Closes the session of a connection. Pending requests get no reply.
@@ -60,11 +60,11 @@ extension Shard {
     ) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        guard let slot = sessions.index(of: connection) else { return }
-        let session = sessions[slot]
+        guard let sessionIndex = sessions.index(of: connection) else { return }
+        let session = sessions[sessionIndex]
         if let end {
-            if tracing.isWatching { traceEnd(end, slot, &turn) }
-            sessions.noteEnd(end, of: slot)
+            if tracing.isWatching { traceEnd(end, sessionIndex, &turn) }
+            sessions.noteEnd(end, of: sessionIndex)
         }
         if !tracing.traces.isEmpty { endTraces(of: connection, &turn) }
         if tracing.receipts.count > 0 { dropReceipts(of: connection, &turn) }
@@ -78,14 +78,14 @@ extension Shard {
         }
         topicWork.forget(connection)
         tasks.activations[connection] = nil
-        requests.closed(slot, &sessions, &turn)
+        requests.closed(sessionIndex, &sessions, &turn)
         memberships.closed(session.participant, &turn)
         queries.closed(connection, &turn)
-        for topic in session.followings.keys.sorted() { unfollow(slot, topic, &turn) }
+        for topic in session.feeds.keys.sorted() { unfollow(sessionIndex, topic, &turn) }
         presence.closed(connection, &turn)
         figures.remove(connection)
-        for filter in session.subscriptions.keys.sorted() { removeSubscription(slot, filter, &turn) }
-        sessions.remove(slot)
+        for filter in session.subscriptions.keys.sorted() { removeSubscription(sessionIndex, filter, &turn) }
+        sessions.remove(sessionIndex)
     }
 
     /// The answer to a `.verify` effect.
@@ -95,52 +95,52 @@ extension Shard {
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        guard let slot = sessions.index(of: connection) else { return }
-        sessions[slot].completeDeferredReply()
+        guard let sessionIndex = sessions.index(of: connection) else { return }
+        sessions[sessionIndex].completeDeferredReply()
         switch result {
         case .failure(let refusal):
             turn.refuse(refusal, connection, reference)
             // An unauthenticated client has only one attempt.
-            if sessions[slot].isUnauthenticated { endUnauthenticated(slot, refusal, &turn) }
+            if sessions[sessionIndex].isUnauthenticated { endUnauthenticated(sessionIndex, refusal, &turn) }
         case .success(let principal):
-            let mayDoTheSame = !sessions[slot].isUnauthenticated && sessions[slot].principal.hasRights(of: principal)
-            let before = sessions[slot].principal.user
-            sessions[slot].isUnauthenticated = false
-            sessions.setPrincipal(principal, of: slot)
+            let mayDoTheSame = !sessions[sessionIndex].isUnauthenticated && sessions[sessionIndex].principal.hasRights(of: principal)
+            let before = sessions[sessionIndex].principal.user
+            sessions[sessionIndex].isUnauthenticated = false
+            sessions.setPrincipal(principal, of: sessionIndex)
             turn.cancel(.firstMessage(connection))
-            if principal.user != before { presence.userChanged(sessions[slot].participant, &turn) }
-            scheduleExpiry(slot, &turn)
+            if principal.user != before { presence.userChanged(sessions[sessionIndex].participant, &turn) }
+            scheduleExpiry(sessionIndex, &turn)
             turn.answer(.authenticated(principal), connection, reference)
             // Most clients only renew their token. Their permissions do not change, so no topic must be checked.
-            if !mayDoTheSame { checkAccess(slot, &turn) }
+            if !mayDoTheSame { checkAccess(sessionIndex, &turn) }
         }
     }
 
     /// Disconnects a client that has not authenticated in time.
     mutating func firstMessageIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
-        guard let slot = sessions.index(of: connection), sessions[slot].isUnauthenticated else { return }
+        guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].isUnauthenticated else { return }
         turn.emit(.notify(connection, .refused(.authenticationRequired)))
-        endUnauthenticated(slot, .authenticationRequired, &turn)
+        endUnauthenticated(sessionIndex, .authenticationRequired, &turn)
     }
 
-    private mutating func endUnauthenticated(_ slot: SessionIndex, _ refusal: Refusal, _ turn: inout Turn) {
+    private mutating func endUnauthenticated(_ sessionIndex: SessionIndex, _ refusal: Refusal, _ turn: inout Turn) {
         counters.unauthenticated += 1
         turn.emit(
-            .close(sessions[slot].connection, code: 1008, reason: "\(refusal.code): \(refusal.sentence)"))
+            .close(sessions[sessionIndex].connection, code: 1008, reason: "\(refusal.code): \(refusal.sentence)"))
     }
 
     /// Checks the current permissions of a session for everything that it follows, and for the topics that match its
     /// wildcards.
-    mutating func checkAccess(_ slot: SessionIndex, _ turn: inout Turn) {
-        checkFigures(slot, &turn)
-        checkTraces(slot, &turn)
-        spreadAccessCheck(slot, &turn)
+    mutating func checkAccess(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        checkFigures(sessionIndex, &turn)
+        checkTraces(sessionIndex, &turn)
+        enqueueAccessCheck(sessionIndex, &turn)
     }
 
     /// Returns the reason why the session may not read a topic.
-    func readRefusal(_ slot: SessionIndex, _ topic: TopicIndex) -> Refusal? {
-        guard let session = sessions[ifOpen: slot], let state = topics[ifKnown: topic] else { return nil }
-        return access.decides(.read, on: state.name, readDefinition(of: state), for: session.principal)
+    func readRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
+        guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic] else { return nil }
+        return access.refusal(of: .read, on: state.name, readDefinition(of: state), for: session.principal)
     }
 
     /// Returns the definition that decides who may read a topic. For a dead-letter topic, this is the current
@@ -156,44 +156,44 @@ extension Shard {
 
     /// Returns the reason why the session may not consume from a topic. Consumers receive requests or messages of a
     /// queue group, which other clients then do not receive.
-    func consumeRefusal(_ slot: SessionIndex, _ topic: TopicIndex) -> Refusal? {
-        guard let session = sessions[ifOpen: slot], let state = topics[ifKnown: topic] else { return nil }
-        return access.decides(.consume, on: state.name, readDefinition(of: state), for: session.principal)
+    func consumeRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
+        guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic] else { return nil }
+        return access.refusal(of: .consume, on: state.name, readDefinition(of: state), for: session.principal)
     }
 
     /// Returns the reason why the session may not answer a topic's requests. In a system topic (`$…`), operators'
     /// programs answer, so the session must be permitted to manage the topic.
-    func answerRefusal(_ slot: SessionIndex, _ topic: TopicIndex) -> Refusal? {
-        guard let session = sessions[ifOpen: slot], let state = topics[ifKnown: topic], state.name.isSystem else {
-            return consumeRefusal(slot, topic)
+    func answerRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
+        guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic], state.name.isSystem else {
+            return consumeRefusal(sessionIndex, topic)
         }
-        return access.decides(.manage, on: state.name, state.definition, for: session.principal)
+        return access.refusal(of: .manage, on: state.name, state.definition, for: session.principal)
     }
 
     /// Returns the reason why the session must stop following a topic.
-    private func followRefusal(_ slot: SessionIndex, _ topic: TopicIndex) -> Refusal? {
-        if let refusal = readRefusal(slot, topic) { return refusal }
+    private func followRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
+        if let refusal = readRefusal(sessionIndex, topic) { return refusal }
         guard let name = topics[ifKnown: topic]?.name,
-            let subscription = sessions[ifOpen: slot]?.subscriptions[TopicFilter(name)]
+            let subscription = sessions[ifOpen: sessionIndex]?.subscriptions[TopicFilter(name)]
         else {
             return nil
         }
-        if subscription.isMember, let refusal = consumeRefusal(slot, topic) { return refusal }
-        return subscription.responds ? answerRefusal(slot, topic) : nil
+        if subscription.isMember, let refusal = consumeRefusal(sessionIndex, topic) { return refusal }
+        return subscription.responds ? answerRefusal(sessionIndex, topic) : nil
     }
 
     /// Stops following a topic if the session no longer has the permission.
-    mutating func checkFollowing(_ slot: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    mutating func checkFeedAccess(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         // The topic may have been deleted since the check began, and another topic may have its index.
-        guard sessions[ifOpen: slot]?.followings[topic] != nil, let refusal = followRefusal(slot, topic) else { return }
-        dropFollowing(slot, topic, telling: refusal, &turn)
+        guard sessions[ifOpen: sessionIndex]?.feeds[topic] != nil, let refusal = followRefusal(sessionIndex, topic) else { return }
+        endFeed(sessionIndex, topic, telling: refusal, &turn)
     }
 
     /// Schedules the warning before the session's token expires. Replaces the warning for an earlier token.
-    private mutating func scheduleExpiry(_ slot: SessionIndex, _ turn: inout Turn) {
-        let connection = sessions[slot].connection
-        sessions[slot].isToldOfExpiry = false
-        guard let expiry = sessions[slot].principal.expiry else { return turn.cancel(.token(connection)) }
+    private mutating func scheduleExpiry(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = sessions[sessionIndex].connection
+        sessions[sessionIndex].isToldOfExpiry = false
+        guard let expiry = sessions[sessionIndex].principal.expiry else { return turn.cancel(.token(connection)) }
         let warning = expiry - settings.expiryWarning
         turn.schedule(.token(connection), at: turn.now.monotonic + max(.zero, warning - turn.now.wall))
     }
@@ -201,12 +201,12 @@ extension Shard {
     /// Called when a token is about to expire, and when it has expired. If the wall clock was set back in the meantime,
     /// the token is valid for longer.
     mutating func tokenIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
-        guard let slot = sessions.index(of: connection), let expiry = sessions[slot].principal.expiry else { return }
+        guard let sessionIndex = sessions.index(of: connection), let expiry = sessions[sessionIndex].principal.expiry else { return }
         guard expiry > turn.now.wall else {
             return turn.emit(.close(connection, code: 1008, reason: "AUTH_EXPIRED: the token has expired"))
         }
-        if !sessions[slot].isToldOfExpiry { turn.emit(.notify(connection, .tokenExpiring(expiry))) }
-        sessions[slot].isToldOfExpiry = true
+        if !sessions[sessionIndex].isToldOfExpiry { turn.emit(.notify(connection, .tokenExpiring(expiry))) }
+        sessions[sessionIndex].isToldOfExpiry = true
         turn.schedule(.token(connection), at: turn.now.monotonic + (expiry - turn.now.wall))
     }
 }

@@ -18,7 +18,7 @@ struct Expiries {
         /// A request that a responder has to answer, by the connection and the number that it replies with.
         case openRequest(ConnectionID, UInt64)
         /// A message that a group member has to acknowledge, by the connection and the number that it acknowledges.
-        case openWork(ConnectionID, UInt64)
+        case openDelivery(ConnectionID, UInt64)
         /// A message that this loop has sent to a member of a queue group, by its number.
         case flight(UInt64)
     }
@@ -48,7 +48,7 @@ extension Expiries.Item {
     /// An event loop uses each number only once.
     fileprivate var order: UInt64 {
         switch self {
-        case .request(let number), .openRequest(_, let number), .openWork(_, let number), .flight(let number): number
+        case .request(let number), .openRequest(_, let number), .openDelivery(_, let number), .flight(let number): number
         }
     }
 }

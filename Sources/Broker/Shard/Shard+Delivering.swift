@@ -20,12 +20,12 @@ extension Shard {
             if touched.last != topic { touched.append(topic) }
         }
         for topic in touched where topics[ifKnown: topic] != nil {
-            tellSilent(topic, &turn)
+            sendListCursor(topic, &turn)
             for connection in topics[topic].selective {
-                guard let slot = sessions.index(of: connection), let following = sessions[slot].followings[topic],
-                    following.selectors == nil, case .selective(let seen, let after) = following.stage
+                guard let sessionIndex = sessions.index(of: connection), let feed = sessions[sessionIndex].feeds[topic],
+                    feed.selectors == nil, case .selective(let seen, let after) = feed.stage
                 else { continue }
-                goLive(slot, topic, seen: seen, after: after, &turn)
+                goLive(sessionIndex, topic, seen: seen, after: after, &turn)
             }
         }
     }
@@ -41,7 +41,7 @@ extension Shard {
         if message.row?.readers != nil { restrict(topic, &turn) }
         if lost > head {
             let gap = Gap(partition: partition, from: head + 1, to: lost, reason: jumpReason(topic))
-            passOnJump(gap, topic, &turn)
+            handleMissingOffsets(gap, topic, &turn)
         }
         topics[topic].heads.advance(partition, to: message.offset)
         topics[topic].lastSequence = item.sequence
@@ -57,7 +57,7 @@ extension Shard {
             if item.isSilent {
                 topics[topic].silent.advance(partition, to: message.offset)
             } else {
-                tellSilent(topic, &turn)
+                sendListCursor(topic, &turn)
                 counters.delivered += UInt64(topics[topic].listedCount)
                 turn.emit(.fanOut(list, item))
             }
@@ -65,92 +65,92 @@ extension Shard {
         guard !topics[topic].selective.isEmpty else { return }
         var selected = SelectedMessage(message)
         for connection in topics[topic].selective {
-            guard let slot = sessions.index(of: connection),
-                case .selective(let seen, let after) = sessions[slot].followings[topic]?.stage,
+            guard let sessionIndex = sessions.index(of: connection),
+                case .selective(let seen, let after) = sessions[sessionIndex].feeds[topic]?.stage,
                 item.sequence > after, message.offset > seen[partition]
             else { continue }
-            show(item, &selected, slot, topic, &turn)
+            show(item, &selected, sessionIndex, topic, &turn)
         }
     }
 
     /// Delivers a message to one subscriber, unless the message is silent, the subscriber may not read it, or its
     /// filters do not match.
     mutating func show(
-        _ item: Sequenced, _ selected: inout SelectedMessage, _ slot: SessionIndex, _ topic: TopicIndex,
+        _ item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
         _ turn: inout Turn
     ) {
-        let sight = item.isSilent ? .hidden : sight(of: item, selected.message, slot)
+        let sight = item.isSilent ? .hidden : sight(of: item, selected.message, sessionIndex)
         var item = item
         var isShown = false
         switch sight {
         case .hidden: break
         case .shown:
             isShown =
-                selected.passes(sessions[slot].followings[topic]!.selectors)
+                selected.passes(sessions[sessionIndex].feeds[topic]!.selectors)
                 && !(item.isSnapshot && selected.message.isRowEnd)
         case .ended:
             // A subscriber that starts with the current rows does not have this row, so it needs no delete event.
             guard !item.isSnapshot else { break }
             item = Self.ending(item, selected.message)
             var end = SelectedMessage(item.record.message!)
-            isShown = end.passes(sessions[slot].followings[topic]!.selectors)
+            isShown = end.passes(sessions[sessionIndex].feeds[topic]!.selectors)
         }
         guard isShown else {
             let partition = item.record.partition(of: selected.message)
-            return passOver(partition, selected.message.offset, slot, topic, &turn)
+            return skip(partition, selected.message.offset, sessionIndex, topic, &turn)
         }
-        tellUnseen(slot, topic, &turn)
+        sendCursorNotice(sessionIndex, topic, &turn)
         counters.delivered += 1
-        turn.emit(.notify(sessions[slot].connection, .event(item)))
+        turn.emit(.notify(sessions[sessionIndex].connection, .event(item)))
     }
 
     /// Skips a message that a subscriber must not see. Schedules a cursor notice, so that the client learns its new
     /// position in time.
-    mutating func passOver(
-        _ partition: Partition, _ offset: UInt64, _ slot: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
+    mutating func skip(
+        _ partition: Partition, _ offset: UInt64, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
-        sessions[slot].followings[topic]!.unseen.advance(partition, to: offset)
-        guard !sessions[slot].followings[topic]!.isNoticeScheduled else { return }
-        sessions[slot].followings[topic]!.isNoticeScheduled = true
-        let connection = sessions[slot].connection
+        sessions[sessionIndex].feeds[topic]!.unseen.advance(partition, to: offset)
+        guard !sessions[sessionIndex].feeds[topic]!.isNoticeScheduled else { return }
+        sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = true
+        let connection = sessions[sessionIndex].connection
         turn.schedule(.cursorNotice(connection, topic), at: turn.now.monotonic + settings.cursorNoticeDelay)
     }
 
     /// Tells a subscriber its new position after messages that it was not shown.
-    mutating func tellUnseen(_ slot: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        guard let unseen = sessions[slot].followings[topic]?.unseen, !unseen.offsets.isEmpty,
+    mutating func sendCursorNotice(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard let unseen = sessions[sessionIndex].feeds[topic]?.unseen, !unseen.offsets.isEmpty,
             let name = topics[ifKnown: topic]?.name
         else { return }
-        sessions[slot].followings[topic]!.unseen = Cursor()
-        turn.emit(.notify(sessions[slot].connection, .cursor(name, unseen)))
+        sessions[sessionIndex].feeds[topic]!.unseen = Cursor()
+        turn.emit(.notify(sessions[sessionIndex].connection, .cursor(name, unseen)))
     }
 
     /// Called when a subscriber has waited for a cursor notice for the maximum time.
     mutating func noticeIsDue(
         _ connection: ConnectionID, _ topic: TopicIndex, _ turn: inout Turn
     ) {
-        guard let slot = sessions.index(of: connection), sessions[slot].followings[topic] != nil else { return }
-        sessions[slot].followings[topic]!.isNoticeScheduled = false
-        if sessions[slot].isCongested, !sessions[slot].followings[topic]!.unseen.offsets.isEmpty {
+        guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].feeds[topic] != nil else { return }
+        sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = false
+        if sessions[sessionIndex].isCongested, !sessions[sessionIndex].feeds[topic]!.unseen.offsets.isEmpty {
             // The connection has no room for the notice now. It receives the notice with its next page, or when this
             // deadline expires again.
-            sessions[slot].followings[topic]!.isNoticeScheduled = true
+            sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = true
             turn.schedule(.cursorNotice(connection, topic), at: turn.now.monotonic + settings.cursorNoticeDelay)
             return
         }
-        tellUnseen(slot, topic, &turn)
+        sendCursorNotice(sessionIndex, topic, &turn)
     }
 
     /// Handles offsets that are missing in the live stream. In a table, these are old row versions that were replaced
     /// before they arrived here, so they are skipped and not reported as a gap.
-    private mutating func passOnJump(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
-        guard liveJump(topic) == nil else { return passOn(gap, topic, &turn) }
+    private mutating func handleMissingOffsets(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard liveJump(topic) == nil else { return reportLiveGap(gap, topic, &turn) }
         if topics[topic].list != nil { topics[topic].silent.advance(gap.partition, to: gap.to) }
         for connection in topics[topic].selective {
-            guard let slot = sessions.index(of: connection),
-                case .selective(let seen, _) = sessions[slot].followings[topic]?.stage, gap.to > seen[gap.partition]
+            guard let sessionIndex = sessions.index(of: connection),
+                case .selective(let seen, _) = sessions[sessionIndex].feeds[topic]?.stage, gap.to > seen[gap.partition]
             else { continue }
-            passOver(gap.partition, gap.to, slot, topic, &turn)
+            skip(gap.partition, gap.to, sessionIndex, topic, &turn)
         }
     }
 
@@ -160,19 +160,19 @@ extension Shard {
     }
 
     /// Reports a gap to all live subscribers.
-    private mutating func passOn(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
+    private mutating func reportLiveGap(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
         let name = topics[topic].name
         if let list = topics[topic].list {
-            tellSilent(topic, &turn)
+            sendListCursor(topic, &turn)
             counters.gaps += 1
             turn.emit(.fanOutGap(list, name, gap))
         }
         for connection in topics[topic].selective {
-            guard let slot = sessions.index(of: connection),
-                case .selective(let seen, _) = sessions[slot].followings[topic]?.stage, gap.to > seen[gap.partition]
+            guard let sessionIndex = sessions.index(of: connection),
+                case .selective(let seen, _) = sessions[sessionIndex].feeds[topic]?.stage, gap.to > seen[gap.partition]
             else { continue }
             let from = max(gap.from, seen[gap.partition] + 1)
-            tellUnseen(slot, topic, &turn)
+            sendCursorNotice(sessionIndex, topic, &turn)
             counters.gaps += 1
             let rest = Gap(partition: gap.partition, from: from, to: gap.to, reason: gap.reason)
             turn.emit(.notify(connection, .gap(name, rest)))
@@ -186,7 +186,7 @@ extension Shard {
     }
 
     /// Tells the subscribers on the topic's list their new position after silent messages.
-    mutating func tellSilent(_ topic: TopicIndex, _ turn: inout Turn) {
+    mutating func sendListCursor(_ topic: TopicIndex, _ turn: inout Turn) {
         guard !topics[topic].silent.offsets.isEmpty else { return }
         let silent = topics[topic].silent
         topics[topic].silent = Cursor()

@@ -21,32 +21,32 @@ struct PublishBatch {
 extension Shard {
     /// Checks a publish and adds it to the batch.
     mutating func stage(
-        _ publish: Command.Publish, _ reference: RequestReference, _ slot: SessionIndex, _ batch: inout PublishBatch, _ turn: inout Turn
+        _ publish: Command.Publish, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ batch: inout PublishBatch, _ turn: inout Turn
     ) {
-        var refusal = check(publish, slot, &turn)
+        var refusal = check(publish, sessionIndex, &turn)
         var (key, payload, row): (String?, [UInt8], RowDraft?) = (publish.key, publish.payload, nil)
         if refusal == nil, let topic = topics.index(of: publish.topic), topics[topic].definition.kind == .table {
             do throws(Refusal) {
-                let (message, draft) = try draftRow(publish, topics[topic].definition, sessions[slot].principal)
+                let (message, draft) = try draftRow(publish, topics[topic].definition, sessions[sessionIndex].principal)
                 (key, payload, row) = (message.key, message.payload, draft)
             } catch { refusal = error }
         }
         if refusal == nil, row != nil, removals[publish.topic]?.isFull == true { refusal = .rateLimited }
         let entry = PublishBatch.Entry(
-            connection: sessions[slot].connection, reference: reference, topic: publish.topic,
+            connection: sessions[sessionIndex].connection, reference: reference, topic: publish.topic,
             acknowledgement: publish.acknowledgement, refusal: refusal)
         guard refusal == nil else { return batch.entries.append(entry) }
         let draft = Draft(
             topic: publish.topic, event: publish.event, key: key,
-            publisher: publish.publisher ?? sessions[slot].principal.user,
-            source: publish.isFromDatabase ? "database" : sessions[slot].name, messageID: publish.messageID,
+            publisher: publish.publisher ?? sessions[sessionIndex].principal.user,
+            source: publish.isFromDatabase ? "database" : sessions[sessionIndex].name, messageID: publish.messageID,
             timeToLive: publish.timeToLive, payload: payload,
             needsOwnRecord: publish.acknowledgement == .replicated, isAwaited: publish.acknowledgement.waits,
             row: row)
         let waitsForRow = row != nil && (draft.endsRow || removals[publish.topic] != nil)
-        if waitsForRow || publish.acknowledgement.waits { sessions[slot].deferReply() }
+        if waitsForRow || publish.acknowledgement.waits { sessions[sessionIndex].deferReply() }
         if waitsForRow {
-            removals[publish.topic, default: RemovalLine()].append(draft, entry)
+            removals[publish.topic, default: RowDeletionQueue()].append(draft, entry)
             batch.removals.insert(publish.topic)
         } else {
             batch.drafts.append(draft)
@@ -110,9 +110,9 @@ extension Shard {
 
     /// Returns the reason why a publish is refused; nil if it is accepted.
     private mutating func check(
-        _ publish: Command.Publish, _ slot: SessionIndex, _ turn: inout Turn
+        _ publish: Command.Publish, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> Refusal? {
-        if let refusal = admit(.publish(publish), slot, at: turn.now) { return refusal }
+        if let refusal = admit(.publish(publish), sessionIndex, at: turn.now) { return refusal }
         guard publish.payload.count <= settings.messageBytes else {
             return .invalidMessage(
                 "the message has \(publish.payload.count) bytes; it may have at most \(settings.messageBytes)")
@@ -127,12 +127,12 @@ extension Shard {
         }
         let topic: TopicIndex
         do throws(Refusal) {
-            topic = try findOrCreate(publish.topic, toDo: .write, slot, &turn)
+            topic = try findOrCreate(publish.topic, toDo: .write, sessionIndex, &turn)
         } catch {
             return error
         }
         let definition = topics[topic].definition
-        if let refusal = access.decides(.write, on: publish.topic, definition, for: sessions[slot].principal) {
+        if let refusal = access.refusal(of: .write, on: publish.topic, definition, for: sessions[sessionIndex].principal) {
             return refusal
         }
         if publish.isFromDatabase, definition.kind == .stream {

@@ -18,67 +18,67 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         var publishes = PublishBatch()
         for (connection, request) in requests {
-            guard let slot = sessions.index(of: connection) else { continue }
+            guard let sessionIndex = sessions.index(of: connection) else { continue }
             if pacing.charge(connection, &turn) { counters.holds += 1 }
             if case .publish(let publish) = request.command {
-                stage(publish, request.reference, slot, &publishes, &turn)
+                stage(publish, request.reference, sessionIndex, &publishes, &turn)
             } else {
                 sequence(&publishes, &turn)
-                perform(request, slot, &turn)
+                perform(request, sessionIndex, &turn)
             }
         }
         sequence(&publishes, &turn)
     }
 
     private mutating func perform(
-        _ request: Request, _ slot: SessionIndex, _ turn: inout Turn
+        _ request: Request, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        let connection = sessions[slot].connection
+        let connection = sessions[sessionIndex].connection
         let reference = request.reference
-        if let refusal = admit(request.command, slot, at: turn.now) {
+        if let refusal = admit(request.command, sessionIndex, at: turn.now) {
             for _ in 0..<request.command.replyCount { turn.refuse(refusal, connection, reference) }
             return
         }
         switch request.command {
         case .publish: preconditionFailure("publishes are staged, not performed")
         case .subscribe(let subscribe):
-            self.subscribe(subscribe, reference, slot, &turn)
+            self.subscribe(subscribe, reference, sessionIndex, &turn)
         case .unsubscribe(let filters):
-            sessions[slot].deferReply()
-            spread(.unsubscribe(filters, reference), slot, &turn)
+            sessions[sessionIndex].deferReply()
+            spread(.unsubscribe(filters, reference), sessionIndex, &turn)
         case .createTopic(let create):
-            createTopic(create, reference, slot, &turn)
+            createTopic(create, reference, sessionIndex, &turn)
         case .destroyTopic(let name):
-            destroyTopic(name, reference, slot, &turn)
+            destroyTopic(name, reference, sessionIndex, &turn)
         case .changeTopic(let name, let retention, let permission):
             changeTopic(
-                name, retention, permission, reference, slot, &turn)
-        case .listTopics(let list): listTopics(list, reference, slot, &turn)
+                name, retention, permission, reference, sessionIndex, &turn)
+        case .listTopics(let list): listTopics(list, reference, sessionIndex, &turn)
         case .describeTopic(let name):
-            describeTopic(name, reference, slot, &turn)
+            describeTopic(name, reference, sessionIndex, &turn)
         case .topicPermission(let name):
-            topicPermission(name, reference, slot, &turn)
+            topicPermission(name, reference, sessionIndex, &turn)
         case .history(let history):
-            readHistory(history, reference, slot, &turn)
-        case .row(let name, let key): readRow(name, key, reference, slot, &turn)
-        case .query(let query): startQuery(query, reference, slot, &turn)
-        case .cancelQuery(let id): cancelQueries(id, reference, slot, &turn)
+            readHistory(history, reference, sessionIndex, &turn)
+        case .row(let name, let key): readRow(name, key, reference, sessionIndex, &turn)
+        case .query(let query): startQuery(query, reference, sessionIndex, &turn)
+        case .cancelQuery(let id): cancelQueries(id, reference, sessionIndex, &turn)
         case .presence(let name):
-            listPresence(name, reference, slot, &turn)
+            listPresence(name, reference, sessionIndex, &turn)
         case .setPresence(let name, let state):
-            presence.setState(name, state, reference, sessions[slot].participant, &turn)
+            presence.setState(name, state, reference, sessions[sessionIndex].participant, &turn)
         case .typing(let name, let isTyping, let state):
-            setTyping(name, isTyping, state, reference, slot, &turn)
+            setTyping(name, isTyping, state, reference, sessionIndex, &turn)
         case .authenticate(let token):
-            sessions[slot].deferReply()
+            sessions[sessionIndex].deferReply()
             turn.emit(.verify(connection, reference, token: token))
-        case .request(let ask): self.request(ask, reference, slot, &turn)
-        case .reply(let reply): requests.reply(reply, reference, sessions[slot].participant, &turn)
+        case .request(let ask): self.request(ask, reference, sessionIndex, &turn)
+        case .reply(let reply): requests.reply(reply, reference, sessions[sessionIndex].participant, &turn)
         case .acknowledge(let number):
-            memberships.acknowledge(number, reference, sessions[slot].participant, &turn)
+            memberships.acknowledge(number, reference, sessions[sessionIndex].participant, &turn)
         case .cluster, .figures, .followFigures:
-            askForReport(request.command, reference, slot, &turn)
-        case .trace(let trace): startTrace(trace, reference, slot, &turn)
+            askForReport(request.command, reference, sessionIndex, &turn)
+        case .trace(let trace): startTrace(trace, reference, sessionIndex, &turn)
         case .ping: turn.answer(.pong, connection, reference)
         case .close(let code, let reason): turn.emit(.close(connection, code: code, reason: reason))
         case .refuse(let refusal): turn.refuse(refusal, connection, reference)
@@ -87,18 +87,18 @@ extension Shard {
 
     /// Returns the reason why a request is refused at once: the client is not authenticated, its token has expired, or
     /// too many of its requests are pending.
-    mutating func admit(_ command: Command, _ slot: SessionIndex, at now: Now) -> Refusal? {
+    mutating func admit(_ command: Command, _ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
         switch command {
         case .ping, .close, .refuse: return nil
         default: break
         }
-        if sessions[slot].pendingCount >= settings.pendingRequestsPerConnection { return .rateLimited }
+        if sessions[sessionIndex].pendingCount >= settings.pendingRequestsPerConnection { return .rateLimited }
         if case .authenticate = command {
             // An unauthenticated client can have only one token checked at a time.
-            return sessions[slot].isUnauthenticated && sessions[slot].pendingCount > 0 ? .rateLimited : nil
+            return sessions[sessionIndex].isUnauthenticated && sessions[sessionIndex].pendingCount > 0 ? .rateLimited : nil
         }
-        if sessions[slot].isUnauthenticated { return .authenticationRequired }
-        if let expiry = sessions[slot].principal.expiry, expiry <= now.wall { return .authenticationExpired }
+        if sessions[sessionIndex].isUnauthenticated { return .authenticationRequired }
+        if let expiry = sessions[sessionIndex].principal.expiry, expiry <= now.wall { return .authenticationExpired }
         return nil
     }
 

@@ -4,13 +4,13 @@ import Model
 // collects the status once per second.
 extension Shard {
     mutating func askForReport(
-        _ command: Command, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
+        _ command: Command, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        let connection = sessions[slot].connection
+        let connection = sessions[sessionIndex].connection
         if case .cluster = command {
             return ask(.cluster(connection, reference), connection, &turn)
         }
-        if let refusal = access.decidesMonitoring(for: sessions[slot].principal) {
+        if let refusal = access.monitoringRefusal(for: sessions[sessionIndex].principal) {
             return turn.refuse(refusal, connection, reference)
         }
         guard case .followFigures = command else {
@@ -28,15 +28,15 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         switch turn.takePurpose(of: id) {
         case .cluster(let connection, let reference):
-            settleReport(result, connection, reference, &turn) { .cluster($0.cluster) }
+            answerWithReport(result, connection, reference, &turn) { .cluster($0.cluster) }
         case .figures(let connection, let reference):
-            settleReport(result, connection, reference, &turn) { .figures($0) }
+            answerWithReport(result, connection, reference, &turn) { .figures($0) }
         case .followedFigures:
             let followers = figures.reported(&turn)
             guard case .success(let report) = result else { return }
             for connection in followers {
                 // Old figures are useless, so a slow connection misses some.
-                guard let slot = sessions.index(of: connection), !sessions[slot].isCongested else { continue }
+                guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else { continue }
                 turn.emit(.notify(connection, .figures(report)))
             }
         case .trace(let number): traceReported(number, result, &turn)
@@ -45,10 +45,10 @@ extension Shard {
     }
 
     /// Stops sending figures to a session that may no longer see them.
-    mutating func checkFigures(_ slot: SessionIndex, _ turn: inout Turn) {
-        let connection = sessions[slot].connection
+    mutating func checkFigures(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = sessions[sessionIndex].connection
         guard figures.contains(connection),
-            let refusal = access.decidesMonitoring(for: sessions[slot].principal)
+            let refusal = access.monitoringRefusal(for: sessions[sessionIndex].principal)
         else { return }
         figures.remove(connection)
         turn.emit(.notify(connection, .figuresEnded(refusal)))
@@ -56,11 +56,11 @@ extension Shard {
 
     private mutating func ask(_ purpose: ReadPurpose, _ connection: ConnectionID, _ turn: inout Turn) {
         let id = turn.newRead(for: purpose)
-        if let slot = sessions.index(of: connection) { sessions[slot].deferReply() }
+        if let sessionIndex = sessions.index(of: connection) { sessions[sessionIndex].deferReply() }
         turn.emit(.report(id))
     }
 
-    private mutating func settleReport(
+    private mutating func answerWithReport(
         _ result: Result<StatusReport, Refusal>, _ connection: ConnectionID, _ reference: RequestReference,
         _ turn: inout Turn, reply: (StatusReport) -> Reply
     ) {

@@ -11,7 +11,7 @@ import Model
 /// from the log until it has caught up. It receives every message once in each case.
 package struct Shard {
     let settings: ShardSettings
-    let place: ShardPlace
+    let place: ShardLocation
     /// Sequences what this loop's clients publish, and has the loop's mailbox.
     let ledger: any Ledger
     private(set) var access: AccessPolicy
@@ -23,7 +23,7 @@ package struct Shard {
     /// Jobs that affect many topics.
     var topicWork: TopicWork
     /// Publishes to tables that wait until the rows that they delete have been read.
-    var removals: [TopicName: RemovalLine] = [:]
+    var removals: [TopicName: RowDeletionQueue] = [:]
     var queries: RunningQueries
     private var acknowledgements: PendingAcknowledgements
     var figures = FigureFollowers()
@@ -99,7 +99,7 @@ package struct Shard {
     ///     disk.
     package init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
-        place: ShardPlace = ShardPlace(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
+        place: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
         deliveredThrough: UInt64 = 0
     ) {
         precondition(settings.catchUpsPerConnection > 0, "a connection must be able to catch up")
@@ -125,7 +125,7 @@ package struct Shard {
 
     /// Returns the reason why a principal may not perform an action on a name that does not belong to a topic.
     package func refusal(of action: AccessAction, on name: TopicName, to principal: Principal) -> Refusal? {
-        access.decides(action, on: name, nil, for: principal)
+        access.refusal(of: action, on: name, nil, for: principal)
     }
 
     /// When ``advance(to:into:)`` must be called next.
@@ -148,7 +148,7 @@ package struct Shard {
     ///
     /// Clients use these numbers to answer requests and to acknowledge messages. A client that has moved to another
     /// node may still send an old number. That number must not match anything on the new node.
-    private static func firstNumber(at place: ShardPlace) -> UInt64 {
+    private static func firstNumber(at place: ShardLocation) -> UInt64 {
         let origin = place.origin
         var chance = RandomSource(seed: origin.node.rawValue ^ origin.epoch.rawValue << 16 ^ UInt64(place.loop))
         return chance.next() >> 16
@@ -173,7 +173,7 @@ package struct Shard {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         access = policy
-        for slot in sessions.indexes { checkAccess(slot, &turn) }
+        for sessionIndex in sessions.indexes { checkAccess(sessionIndex, &turn) }
     }
 
     /// Called when nodes have started, stopped or become unreachable. Each living node distributes its own messages to
@@ -184,7 +184,7 @@ package struct Shard {
         let change = peers.update(living, at: turn.now)
         for node in change.lost { turn.schedule(.cutOff(node), at: turn.now.monotonic + settings.cutOffLimit) }
         if change.isOfReach {
-            groups.reachChanged(peers.unreachable.nodes, hasRegained: !change.regained.isEmpty, &turn)
+            groups.reachChanged(peers.unreachable.nodes, hasRecovered: !change.recovered.isEmpty, &turn)
         }
         let hasOtherNews = change.isOfReach || change.hasEndedRuns && groups.hasSettledShares
         groups.peersChanged(peers.runs, hasOtherNews: hasOtherNews, &turn)
@@ -266,8 +266,8 @@ package struct Shard {
         switch entry.content {
         case .announcement(let announcement): turn.schedule(.interest(announcement), at: .zero)
         case .reply(let reply):
-            guard let slot = sessions.index(of: entry.connection) else { return }
-            sessions[slot].completeDeferredReply()
+            guard let sessionIndex = sessions.index(of: entry.connection) else { return }
+            sessions[sessionIndex].completeDeferredReply()
             if case .published(_, _, let level) = reply, entry.reference.wantsReply {
                 counters.latencies.noteAcknowledgement(level, since: entry.begin)
             }
@@ -288,8 +288,8 @@ package struct Shard {
         case .announcement(let announcement):
             for task in interests.failed(announcement) { abandon(task, refusal, &turn) }
         case .reply:
-            guard let slot = sessions.index(of: entry.connection) else { return }
-            sessions[slot].completeDeferredReply()
+            guard let sessionIndex = sessions.index(of: entry.connection) else { return }
+            sessions[sessionIndex].completeDeferredReply()
             turn.refuse(refusal, entry.connection, entry.reference)
         }
     }

@@ -68,7 +68,7 @@ package enum ShardEffect: Sendable {
     case confirmAnnouncements(InterestID)
     /// Sends a message to an event loop of any node, including this one. `receive` is called there. If the message
     /// cannot be delivered, `lost` is called here.
-    indirect case errand(Errand, to: NodeID, loop: Int)
+    indirect case peerMessage(PeerMessage, to: NodeID, loop: Int)
     /// Lists who is present in a topic. If there are more than `limit`, only counts them. The answer is
     /// `presenceListed`.
     indirect case presence(ReadID, TopicName, limit: Int)

@@ -11,7 +11,7 @@ package struct ShardSettings: Sendable {
     package var selectorBytesPerConnection = 4_194_304
     /// How many start positions the wildcards of a connection can list in `since` for topics that this loop may not
     /// know; default 100,000. This is twice as many as fit into one message.
-    package var unmetPlacesPerConnection = 100_000
+    package var pendingCursorEntriesPerConnection = 100_000
     /// The maximum number of pending requests per connection; default 10,000.
     package var pendingRequestsPerConnection = 10_000
     /// The maximum number of concurrent reads of the log per connection, including history requests; default 4. Further
@@ -112,7 +112,7 @@ package struct ShardSettings: Sendable {
     /// default 1 s.
     package var takeoverDelay: Duration = .seconds(1)
     /// How long further starts and stops can delay this; default 5 s.
-    package var takeoverPatience: Duration = .seconds(5)
+    package var takeoverTimeout: Duration = .seconds(5)
     /// The same delay after the start of this node, which must find the others first; default 5 s.
     package var firstTakeover: Duration = .seconds(5)
     /// After how many records of other groups in `$groups` the record of a group is written again, so that the topic's

@@ -5,12 +5,12 @@ extension Shard {
     ///
     /// This happens if two nodes create the same topic, one on disk and one in memory. When the nodes learn of each
     /// other, the earlier creation wins on both.
-    mutating func holdInterest(of slot: SessionIndex, inMemoryTopic topic: TopicIndex, _ turn: inout Turn) {
+    mutating func holdInterest(of sessionIndex: SessionIndex, inMemoryTopic topic: TopicIndex, _ turn: inout Turn) {
         let definition = topics[topic].definition
         guard definition.durability == .memory else { return }
         let filter = TopicFilter(definition.name)
-        guard sessions[slot].subscriptions[filter]?.holdsInterest == false else { return }
-        sessions[slot].subscriptions[filter]!.holdsInterest = true
+        guard sessions[sessionIndex].subscriptions[filter]?.holdsInterest == false else { return }
+        sessions[sessionIndex].subscriptions[filter]!.holdsInterest = true
         _ = interests.hold(filter, &turn)
     }
 }

@@ -6,7 +6,7 @@ import Model
 
 extension Shard {
     mutating func subscribe(
-        _ command: Command.Subscribe, _ reference: RequestReference, _ slot: SessionIndex,
+        _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
         // Created once for all filters, because there can be thousands.
@@ -14,30 +14,30 @@ extension Shard {
             command.group == nil ? try Selector(command.conditions, limit: settings.selectorBytes) : .nothing
         }
         for filter in command.filters {
-            subscribe(filter, selector, command, reference, slot, &turn)
+            subscribe(filter, selector, command, reference, sessionIndex, &turn)
         }
     }
 
     private mutating func subscribe(
         _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, _ command: Command.Subscribe,
-        _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
+        _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        let connection = sessions[slot].connection
+        let connection = sessions[sessionIndex].connection
         if command.group?.acknowledges == true { groups.forgetUnused(&topics, &turn) }
         let selector: Selector
         do throws(Refusal) {
             let takesFromOthers = command.group != nil || command.responds
-            try mayFollow(filter, toDo: takesFromOthers ? .consume : .read, slot, &turn)
+            try mayFollow(filter, toDo: takesFromOthers ? .consume : .read, sessionIndex, &turn)
             selector = try wanted.get()
-            if let refusal = selectorRefusal(selector, slot) { throw refusal }
+            if let refusal = selectorRefusal(selector, sessionIndex) { throw refusal }
             if let refusal = presence.refusal(of: filter, command.presence, connection, announced: announcedCount) {
                 throw refusal
             }
-            if let refusal = groupRefusal(filter, command, slot) { throw refusal }
-            if command.responds, let refusal = respondRefusal(filter, slot) { throw refusal }
-            if filter.exact == nil, let refusal = placesRefusal(command.since, slot) { throw refusal }
+            if let refusal = groupRefusal(filter, command, sessionIndex) { throw refusal }
+            if command.responds, let refusal = respondRefusal(filter, sessionIndex) { throw refusal }
+            if filter.exact == nil, let refusal = cursorsRefusal(command.since, sessionIndex) { throw refusal }
         } catch {
-            noteRefusal(of: filter, error, slot, &turn)
+            noteRefusal(of: filter, error, sessionIndex, &turn)
             return turn.refuse(error, connection, reference)
         }
         let needsInterest = mayBeInMemory(filter)
@@ -45,11 +45,11 @@ extension Shard {
             connection: connection, reference: reference, filter: filter, selector: selector, since: command.since,
             snapshot: command.snapshot, presence: command.presence, responds: command.responds, group: command.group,
             holdsInterest: needsInterest, isAnnounced: !command.responds && command.group == nil)
-        sessions[slot].deferReply()
-        sessions[slot].unmetPlaces += task.placeCount
+        sessions[sessionIndex].deferReply()
+        sessions[sessionIndex].pendingCursorEntries += task.entryCount
         let id = turn.nextNumber()
-        sessions[slot].tasks[filter, default: []].insert(id)
-        task.selector = sessions[sessions.root(of: slot)].selectors.retain(selector)
+        sessions[sessionIndex].tasks[filter, default: []].insert(id)
+        task.selector = sessions[sessions.root(of: sessionIndex)].selectors.retain(selector)
         if needsInterest {
             task.interest = interests.hold(filter, &turn)
             tasks[id] = task
@@ -82,16 +82,16 @@ extension Shard {
     /// Ends subscriptions, and stops following the topics that they name. The returned job checks the topics that
     /// matched wildcards.
     mutating func unsubscribe(
-        _ filters: [TopicFilter], _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
+        _ filters: [TopicFilter], _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Leaving {
         for filter in filters {
-            for id in sessions[slot].tasks[filter]?.sorted() ?? [] {
+            for id in sessions[sessionIndex].tasks[filter]?.sorted() ?? [] {
                 abandon(id, .invalidMessage("an unsubscribe came before the subscription was live"), &turn)
             }
-            removeSubscription(slot, filter, &turn)
+            removeSubscription(sessionIndex, filter, &turn)
         }
         for topic in Set(filters.compactMap { $0.exact.flatMap { topics.index(of: $0) } }).sorted() {
-            refresh(slot, topic, &turn)
+            refresh(sessionIndex, topic, &turn)
         }
         let wildcards = filters.filter { $0.exact == nil }
         if wildcards.count == 1, wildcards[0].literalParent != nil {
@@ -101,21 +101,21 @@ extension Shard {
         // One pass over the followed topics checks all wildcards.
         var tree = FilterTree<Void>()
         for filter in wildcards { tree[filter] = () }
-        let followed = wildcards.isEmpty ? [] : sessions[slot].followings.keys.sorted()
+        let followed = wildcards.isEmpty ? [] : sessions[sessionIndex].feeds.keys.sorted()
         return TopicWork.Leaving(filters: filters, reference: reference, topics: .among(followed[...], tree))
     }
 
     /// Removes a subscription. The caller must then refresh the topics that it matched.
-    mutating func removeSubscription(_ slot: SessionIndex, _ filter: TopicFilter, _ turn: inout Turn) {
-        guard let removed = sessions[slot].subscriptions.removeValue(forKey: filter) else { return }
-        subscriptions.remove(filter, of: sessions[slot].connection)
-        sessions[slot].unmetPlaces -= removed.unmet.placeCount
-        sessions[sessions.root(of: slot)].selectors.release(removed.selector)
-        let participant = sessions[slot].participant
+    mutating func removeSubscription(_ sessionIndex: SessionIndex, _ filter: TopicFilter, _ turn: inout Turn) {
+        guard let removed = sessions[sessionIndex].subscriptions.removeValue(forKey: filter) else { return }
+        subscriptions.remove(filter, of: sessions[sessionIndex].connection)
+        sessions[sessionIndex].pendingCursorEntries -= removed.pendingCursors.entryCount
+        sessions[sessions.root(of: sessionIndex)].selectors.release(removed.selector)
+        let participant = sessions[sessionIndex].participant
         presence.unsubscribed(filter, removed.presence, participant, &turn)
-        if removed.responds, let name = filter.exact { requests.leavePost(name, participant, &turn) }
+        if removed.responds, let name = filter.exact { requests.unregisterResponder(name, participant, &turn) }
         if removed.isMember, let name = filter.exact { memberships.leave(name, participant, &turn) }
-        if filter.exact == nil { sessions[slot].wildcards.remove(filter) }
+        if filter.exact == nil { sessions[sessionIndex].wildcards.remove(filter) }
         if removed.holdsInterest { interests.release(filter, &turn) }
     }
 
@@ -124,11 +124,11 @@ extension Shard {
     mutating func removeTask(_ id: SubscribeTask.ID, _ turn: inout Turn) -> SubscribeTask? {
         guard let task = tasks.remove(id) else { return nil }
         if let announcement = task.interest { interests.stopWaiting(for: announcement, &turn) }
-        if let slot = sessions.index(of: task.connection) {
-            sessions[slot].tasks[task.filter]?.remove(id)
-            if sessions[slot].tasks[task.filter]?.isEmpty == true { sessions[slot].tasks[task.filter] = nil }
-            sessions[slot].unmetPlaces -= task.placeCount
-            sessions[sessions.root(of: slot)].selectors.release(task.selector)
+        if let sessionIndex = sessions.index(of: task.connection) {
+            sessions[sessionIndex].tasks[task.filter]?.remove(id)
+            if sessions[sessionIndex].tasks[task.filter]?.isEmpty == true { sessions[sessionIndex].tasks[task.filter] = nil }
+            sessions[sessionIndex].pendingCursorEntries -= task.entryCount
+            sessions[sessions.root(of: sessionIndex)].selectors.release(task.selector)
         }
         return task
     }
@@ -137,35 +137,35 @@ extension Shard {
     mutating func abandon(_ id: SubscribeTask.ID, _ refusal: Refusal, _ turn: inout Turn) {
         guard let task = removeTask(id, &turn) else { return }
         if task.holdsInterest { interests.release(task.filter, &turn) }
-        if task.responds, let name = task.filter.exact, let slot = sessions.index(of: task.connection),
-            sessions[slot].subscriptions[task.filter]?.responds != true
+        if task.responds, let name = task.filter.exact, let sessionIndex = sessions.index(of: task.connection),
+            sessions[sessionIndex].subscriptions[task.filter]?.responds != true
         {
-            requests.leavePost(name, sessions[slot].participant, &turn)
+            requests.unregisterResponder(name, sessions[sessionIndex].participant, &turn)
         }
-        if task.group != nil, let name = task.filter.exact, let slot = sessions.index(of: task.connection),
-            sessions[slot].subscriptions[task.filter]?.isMember != true
+        if task.group != nil, let name = task.filter.exact, let sessionIndex = sessions.index(of: task.connection),
+            sessions[sessionIndex].subscriptions[task.filter]?.isMember != true
         {
-            memberships.leave(name, sessions[slot].participant, &turn)
+            memberships.leave(name, sessions[sessionIndex].participant, &turn)
         }
         sessions.completeDeferredReply(of: task.connection)
-        if let slot = sessions.index(of: task.connection) { noteRefusal(of: task.filter, refusal, slot, &turn) }
+        if let sessionIndex = sessions.index(of: task.connection) { noteRefusal(of: task.filter, refusal, sessionIndex, &turn) }
         turn.refuse(refusal, task.connection, task.reference)
     }
 
     private mutating func mayFollow(
-        _ filter: TopicFilter, toDo action: AccessAction, _ slot: SessionIndex, _ turn: inout Turn
+        _ filter: TopicFilter, toDo action: AccessAction, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) {
         guard let name = filter.exact else {
-            if let refusal = access.decidesWildcard(filter, for: sessions[slot].principal) { throw refusal }
+            if let refusal = access.wildcardRefusal(filter, for: sessions[sessionIndex].principal) { throw refusal }
             return
         }
-        let topic = try findOrCreate(name, toDo: action, slot, &turn)
-        if let refusal = readRefusal(slot, topic) { throw refusal }
+        let topic = try findOrCreate(name, toDo: action, sessionIndex, &turn)
+        if let refusal = readRefusal(sessionIndex, topic) { throw refusal }
     }
 
     /// Returns the reason why a connection cannot store another selector.
-    private func selectorRefusal(_ selector: Selector, _ slot: SessionIndex) -> Refusal? {
-        let store = sessions[sessions.root(of: slot)].selectors
+    private func selectorRefusal(_ selector: Selector, _ sessionIndex: SessionIndex) -> Refusal? {
+        let store = sessions[sessions.root(of: sessionIndex)].selectors
         let (cost, limit) = (store.cost(of: selector), settings.selectorBytesPerConnection)
         guard cost > 0, store.size + cost > limit else { return nil }
         return .invalidMessage(
@@ -174,17 +174,17 @@ extension Shard {
     }
 
     /// Returns the reason why a connection cannot list more start positions in topics that this loop may not know.
-    private func placesRefusal(_ since: Command.Since?, _ slot: SessionIndex) -> Refusal? {
+    private func cursorsRefusal(_ since: Command.Since?, _ sessionIndex: SessionIndex) -> Refusal? {
         let places: [TopicName: Cursor]
         switch since {
         case .cursors(let cursors), .recent(let cursors, _): places = cursors
         case nil, .start: return nil
         }
-        let count = sessions[slot].unmetPlaces + places.placeCount
-        guard count > settings.unmetPlacesPerConnection else { return nil }
+        let count = sessions[sessionIndex].pendingCursorEntries + places.entryCount
+        guard count > settings.pendingCursorEntriesPerConnection else { return nil }
         return .invalidMessage(
             "\"since\" of this connection's wildcards names \(count) topics and partitions that this node may not know; "
-                + "it may name \(settings.unmetPlacesPerConnection): unsubscribe from something first")
+                + "it may name \(settings.pendingCursorEntriesPerConnection): unsubscribe from something first")
     }
 
     private func mayBeInMemory(_ filter: TopicFilter) -> Bool {
@@ -196,12 +196,12 @@ extension Shard {
     private mutating func begin(
         _ id: SubscribeTask.ID, _ turn: inout Turn
     ) {
-        guard let task = tasks[id], let slot = sessions.index(of: task.connection) else { return }
+        guard let task = tasks[id], let sessionIndex = sessions.index(of: task.connection) else { return }
         if task.group?.acknowledges == true, !task.isGroupRecorded {
-            return recordGroup(id, slot, &turn)
+            return recordGroup(id, sessionIndex, &turn)
         }
-        if !task.isAnnounced { return announce(id, slot, &turn) }
-        spread(.start(id), slot, &turn)
+        if !task.isAnnounced { return announce(id, sessionIndex, &turn) }
+        spread(.start(id), sessionIndex, &turn)
     }
 
     /// Asks the log for the start positions of a subscription in some topics. If the subscription starts with new
@@ -209,10 +209,10 @@ extension Shard {
     ///
     /// - Returns: the topics that the session may read; nil if the subscription was refused.
     mutating func findStarts(
-        _ id: SubscribeTask.ID, in names: [TopicName], _ slot: SessionIndex, _ turn: inout Turn
+        _ id: SubscribeTask.ID, in names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> [TopicIndex]? {
         guard let task = tasks[id] else { return nil }
-        let found = meet(names, slot, &turn)
+        let found = meet(names, sessionIndex, &turn)
         for topic in found {
             let definition = topics[topic].definition
             if let refusal = refusal(of: task.start(of: definition.name), topic, own: ledger.origin) {
@@ -221,9 +221,9 @@ extension Shard {
             }
             guard let start = task.start(of: definition) else { continue }
             tasks[id]!.unresolved[definition.name] = definition.generation
-            sessions[slot].reads.enqueue(.resolve(id, definition.name, generation: definition.generation, start))
+            sessions[sessionIndex].reads.enqueue(.resolve(id, definition.name, generation: definition.generation, start))
         }
-        startReads(slot, &turn)
+        startReads(sessionIndex, &turn)
         return found
     }
 
@@ -232,30 +232,30 @@ extension Shard {
     ///
     /// - Returns: the topics that exist and that the session may read, in the order of `names`.
     mutating func meet(
-        _ names: [TopicName], _ slot: SessionIndex, _ turn: inout Turn
+        _ names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> [TopicIndex] {
-        let names = names.filter { readable($0, slot) != nil }
+        let names = names.filter { readable($0, sessionIndex) != nil }
         let moment = ledger.heads(of: names)
         deliver(moment.batch, &turn)
         topics.deliveredThrough = max(topics.deliveredThrough, moment.sequence)
         return zip(names, moment.heads).compactMap { name, heads in
             if let topic = topics.index(of: name) { learn(heads, topic) }
-            return readable(name, slot)
+            return readable(name, sessionIndex)
         }
     }
 
     /// Announces a responder or a group member to all nodes before its subscription is live. Everything that is sent
     /// after the reply can then reach it.
     private mutating func announce(
-        _ id: SubscribeTask.ID, _ slot: SessionIndex, _ turn: inout Turn
+        _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         guard let task = tasks[id], let name = task.filter.exact else {
             preconditionFailure("only a topic has responders and groups")
         }
-        let participant = sessions[slot].participant
-        if task.responds { requests.takePost(name, participant, &turn) }
+        let participant = sessions[sessionIndex].participant
+        if task.responds { requests.registerResponder(name, participant, &turn) }
         if let group = task.group {
-            memberships.join(GroupKey(name, group), ackTimeout: group.patience, participant, &turn)
+            memberships.join(GroupKey(name, group), ackTimeout: group.timeout, participant, &turn)
         }
         tasks[id]!.isAnnounced = true
         tasks[id]!.interest = interests.confirmAnnouncements(for: id, &turn)
@@ -287,7 +287,7 @@ extension Shard {
 
     /// Handles the log's answer about the start position in one topic.
     mutating func resolved(
-        _ id: SubscribeTask.ID, _ name: TopicName, _ result: Result<TopicPage, Refusal>, _ slot: SessionIndex, _ turn: inout Turn
+        _ id: SubscribeTask.ID, _ name: TopicName, _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         guard let generation = tasks[id]?.unresolved.removeValue(forKey: name) else { return }
         switch result {
@@ -301,28 +301,28 @@ extension Shard {
             if !isGone { return abandon(id, refusal, &turn) }
         }
         guard tasks[id]!.unresolved.isEmpty, !tasks[id]!.isFindingStarts else { return }
-        spread(.activate(id), slot, &turn)
+        spread(.activate(id), sessionIndex, &turn)
     }
 
     /// Returns the topic with a name, if it exists and the session may read it.
-    func readable(_ name: TopicName, _ slot: SessionIndex) -> TopicIndex? {
-        guard let topic = topics.index(of: name), readRefusal(slot, topic) == nil else { return nil }
+    func readable(_ name: TopicName, _ sessionIndex: SessionIndex) -> TopicIndex? {
+        guard let topic = topics.index(of: name), readRefusal(sessionIndex, topic) == nil else { return nil }
         return topic
     }
 
     /// Returns the wildcard subscriptions of a session that match a topic, in order.
-    func wildcards(_ slot: SessionIndex, matching topic: TopicName) -> [TopicFilter] {
-        let own = sessions[slot].wildcards
+    func wildcards(_ sessionIndex: SessionIndex, matching topic: TopicName) -> [TopicFilter] {
+        let own = sessions[sessionIndex].wildcards
         if own.count <= 8 { return own.filter { $0.matches(topic) }.sorted() }
         return subscriptions.wildcards(matching: topic).map(\.filter).filter { own.contains($0) }
     }
 
     /// Returns the filters for the messages of a topic that a session receives. nil means all messages, an empty array
     /// means none.
-    func selectors(_ slot: SessionIndex, _ topic: TopicName) -> [Selector]? {
+    func selectors(_ sessionIndex: SessionIndex, _ topic: TopicName) -> [Selector]? {
         var selectors: [Selector] = []
-        for filter in [TopicFilter(topic)] + wildcards(slot, matching: topic) {
-            guard let selector = sessions[slot].subscriptions[filter]?.selector else { continue }
+        for filter in [TopicFilter(topic)] + wildcards(sessionIndex, matching: topic) {
+            guard let selector = sessions[sessionIndex].subscriptions[filter]?.selector else { continue }
             if selector.isUnconditional { return nil }
             selectors.append(selector)
         }

@@ -7,9 +7,9 @@ extension Shard {
     /// Runs a job of a session at once. Queues it if earlier jobs of the session wait, or if this turn has processed
     /// enough topics.
     mutating func spread(
-        _ job: TopicWork.Job, _ slot: SessionIndex, _ turn: inout Turn
+        _ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        let connection = sessions[slot].connection
+        let connection = sessions[sessionIndex].connection
         if topicWork.isBusy(with: connection) || (topicWork.isExhausted && !isForNamedTopics(job)) {
             topicWork.append(job, of: connection)
         } else {
@@ -20,15 +20,15 @@ extension Shard {
     }
 
     /// Like ``spread(_:_:_:)``, for checking the permissions of a session.
-    mutating func spreadAccessCheck(_ slot: SessionIndex, _ turn: inout Turn) {
-        let connection = sessions[slot].connection
-        let followed = sessions[slot].followings.keys.sorted()[...]
+    mutating func enqueueAccessCheck(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = sessions[sessionIndex].connection
+        let followed = sessions[sessionIndex].feeds.keys.sorted()[...]
         if topicWork.isBusy(with: connection) || topicWork.isExhausted {
             topicWork.appendAccessCheck(of: followed, by: connection)
         } else {
             topicWork.begin(for: connection)
             let check = TopicWork.AccessCheck(followed: followed)
-            topicWork.end(for: connection, rest: checkAccess(check, slot, &turn))
+            topicWork.end(for: connection, rest: checkAccess(check, sessionIndex, &turn))
         }
         scheduleTopicWork(&turn)
     }
@@ -49,7 +49,7 @@ extension Shard {
         case .start(let id, _), .activate(let id): tasks[id]?.filter.exact != nil
         case .unsubscribe(let filters, _): filters.allSatisfy { $0.exact != nil }
         case .leave(let leaving): leaving.filters.allSatisfy { $0.exact != nil }
-        case .goOnActivating, .checkAccess: false
+        case .continueActivation, .checkAccess: false
         }
     }
 
@@ -61,8 +61,8 @@ extension Shard {
         on job: TopicWork.Job, of connection: ConnectionID, _ turn: inout Turn
     ) {
         var rest: TopicWork.Job? = job
-        while let job = rest, let slot = sessions.index(of: connection) {
-            rest = perform(job, slot, &turn)
+        while let job = rest, let sessionIndex = sessions.index(of: connection) {
+            rest = perform(job, sessionIndex, &turn)
             if topicWork.isExhausted, let rest, !isForNamedTopics(rest) { break }
         }
         topicWork.end(for: connection, rest: rest)
@@ -72,30 +72,30 @@ extension Shard {
     ///
     /// - Returns: the rest of the job; nil if it is done.
     private mutating func perform(
-        _ job: TopicWork.Job, _ slot: SessionIndex, _ turn: inout Turn
+        _ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         switch job {
-        case .start(let id, let last): return start(id, after: last, slot, &turn)
+        case .start(let id, let last): return start(id, after: last, sessionIndex, &turn)
         case .activate(let id):
-            if tasks[id]?.filter.exact == nil { return beginActivation(id, slot, &turn) }
+            if tasks[id]?.filter.exact == nil { return beginActivation(id, sessionIndex, &turn) }
             activate(id, &turn)
             return nil
-        case .goOnActivating: return goOnActivating(slot, &turn)
+        case .continueActivation: return continueActivation(sessionIndex, &turn)
         case .unsubscribe(let filters, let reference):
-            return .leave(unsubscribe(filters, reference, slot, &turn))
-        case .leave(let leaving): return leave(leaving, slot, &turn)
-        case .checkAccess(let check): return checkAccess(check, slot, &turn)
+            return .leave(unsubscribe(filters, reference, sessionIndex, &turn))
+        case .leave(let leaving): return leave(leaving, sessionIndex, &turn)
+        case .checkAccess(let check): return checkAccess(check, sessionIndex, &turn)
         }
     }
 
     // MARK: Subscribing
 
     private mutating func start(
-        _ id: SubscribeTask.ID, after last: TopicName?, _ slot: SessionIndex, _ turn: inout Turn
+        _ id: SubscribeTask.ID, after last: TopicName?, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         guard let task = tasks[id] else { return nil }
         if let name = task.filter.exact {
-            guard findStarts(id, in: [name], slot, &turn) != nil else { return nil }
+            guard findStarts(id, in: [name], sessionIndex, &turn) != nil else { return nil }
             return tasks[id]?.unresolved.isEmpty == true ? .activate(id) : nil
         }
         // A wildcard that starts with new messages needs nothing from the log.
@@ -103,7 +103,7 @@ extension Shard {
         let portion = topics.names.matching(task.filter, after: last, limit: topicWork.left)
         topicWork.spend(portion.count)
         tasks[id]!.isFindingStarts = portion.last != nil
-        guard findStarts(id, in: portion.names, slot, &turn) != nil else {
+        guard findStarts(id, in: portion.names, sessionIndex, &turn) != nil else {
             return nil
         }
         if let last = portion.last { return .start(id, after: last) }
@@ -111,36 +111,36 @@ extension Shard {
     }
 
     private mutating func beginActivation(
-        _ id: SubscribeTask.ID, _ slot: SessionIndex, _ turn: inout Turn
+        _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         guard let task = tasks[id] else { return nil }
-        if let refusal = limitRefusal(task, slot) {
+        if let refusal = limitRefusal(task, sessionIndex) {
             abandon(id, refusal, &turn)
             return nil
         }
         removeTask(id, &turn)
         // The subscription is registered now, so that it also includes topics that are created before the reply.
-        let before = register(task, slot, &turn)
+        let before = register(task, sessionIndex, &turn)
         tasks.activations[task.connection] = WildcardActivation(task, presenceBefore: before)
-        return .goOnActivating
+        return .continueActivation
     }
 
-    private mutating func goOnActivating(
-        _ slot: SessionIndex, _ turn: inout Turn
+    private mutating func continueActivation(
+        _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
-        let connection = sessions[slot].connection
+        let connection = sessions[sessionIndex].connection
         // Copies only the task. If the whole activation were copied, each change of its topic list would copy the list.
         guard let task = tasks.activations[connection]?.task else { return nil }
         if tasks.activations[connection]!.isGathering {
             let portion = topics.names.matching(
                 task.filter, after: tasks.activations[connection]!.last, limit: topicWork.left)
             topicWork.spend(portion.count)
-            for topic in meet(portion.names, slot, &turn) {
-                gather(topic, task, slot, &turn)
+            for topic in meet(portion.names, sessionIndex, &turn) {
+                gather(topic, task, sessionIndex, &turn)
             }
             tasks.activations[connection]!.last = portion.last
-            if portion.last == nil { reply(slot, &turn) }
-            return .goOnActivating
+            if portion.last == nil { reply(sessionIndex, &turn) }
+            return .continueActivation
         }
         while !topicWork.isExhausted {
             guard let topic = tasks.activations[connection]?.release() else {
@@ -148,20 +148,20 @@ extension Shard {
                 return nil
             }
             topicWork.spend(1)
-            release(topic, task, slot, &turn)
+            release(topic, task, sessionIndex, &turn)
         }
-        return .goOnActivating
+        return .continueActivation
     }
 
     /// Adds a topic to the wildcard subscription that is becoming live.
     private mutating func gather(
-        _ topic: TopicIndex, _ task: SubscribeTask, _ slot: SessionIndex, _ turn: inout Turn
+        _ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         guard tasks.activations[task.connection]!.gather(topic) else { return }
         if let page = page(of: task, topic) {
-            beginReading(from: page, task, slot, topic, isHeld: true, &turn)
-        } else if sessions[slot].followings[topic] == nil {
-            holdReader(slot, topic, &turn)
+            beginReading(from: page, task, sessionIndex, topic, isHeld: true, &turn)
+        } else if sessions[sessionIndex].feeds[topic] == nil {
+            holdReader(sessionIndex, topic, &turn)
         }
     }
 
@@ -169,8 +169,8 @@ extension Shard {
     /// wildcard matches.
     ///
     /// - Returns: whether the topic's messages must be held back until the reply is sent.
-    mutating func gather(_ topic: TopicIndex, _ name: TopicName, _ slot: SessionIndex) -> Bool {
-        let connection = sessions[slot].connection
+    mutating func gather(_ topic: TopicIndex, _ name: TopicName, _ sessionIndex: SessionIndex) -> Bool {
+        let connection = sessions[sessionIndex].connection
         guard !tasks.activations.isEmpty, tasks.activations[connection]?.isGathering == true,
             tasks.activations[connection]!.task.filter.matches(name)
         else { return false }
@@ -178,38 +178,38 @@ extension Shard {
     }
 
     /// Follows a topic from its current end. Messages are held back until the reader is released.
-    mutating func holdReader(_ slot: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        let reading = Following.Reading(cursor: topics[topic].heads, after: topics.deliveredThrough, isHeld: true)
-        let following = Following(selectors: selectors(slot, topics[topic].name), stage: .reading(reading))
-        begin(following, slot, topic, &turn)
+    mutating func holdReader(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        let reading = TopicFeed.Reading(cursor: topics[topic].heads, after: topics.deliveredThrough, isHeld: true)
+        let feed = TopicFeed(selectors: selectors(sessionIndex, topics[topic].name), stage: .reading(reading))
+        begin(feed, sessionIndex, topic, &turn)
     }
 
     /// Sends the reply to a wildcard subscription, with the current position in each of its topics.
-    private mutating func reply(_ slot: SessionIndex, _ turn: inout Turn) {
-        let connection = sessions[slot].connection
+    private mutating func reply(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = sessions[sessionIndex].connection
         let found = tasks.activations[connection]!.takeGathered()
         let (task, before) = (tasks.activations[connection]!.task, tasks.activations[connection]!.presenceBefore)
         var missed: UInt64 = 0
         if !task.resolved.isEmpty {
             for topic in found { missed = missed.addingWithSaturation(page(of: task, topic)?.missed ?? 0) }
         }
-        let cursors = found.map { (topic: topics[$0].name, cursor: summary(of: place(slot, $0), $0, for: task)) }
+        let cursors = found.map { (topic: topics[$0].name, cursor: summary(of: place(sessionIndex, $0), $0, for: task)) }
         let reply = Reply.subscribed(task.filter, cursors: cursors, recovered: missed == 0, missed: missed)
-        sessions[slot].completeDeferredReply()
+        sessions[sessionIndex].completeDeferredReply()
         turn.answer(reply, connection, task.reference)
-        presence.subscribed(task.filter, task.presence, before: before, sessions[slot].participant, &turn)
+        presence.subscribed(task.filter, task.presence, before: before, sessions[sessionIndex].participant, &turn)
     }
 
     /// Releases the messages of a topic after the reply was sent.
     private mutating func release(
-        _ topic: TopicIndex, _ task: SubscribeTask, _ slot: SessionIndex, _ turn: inout Turn
+        _ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        guard reader(slot, topic)?.isHeld == true else { return refresh(slot, topic, &turn) }
-        edit(slot, topic) { $0.isHeld = false }
+        guard reader(sessionIndex, topic)?.isHeld == true else { return refresh(sessionIndex, topic, &turn) }
+        edit(sessionIndex, topic) { $0.isHeld = false }
         if let page = task.resolvedPage(of: topics[topic].definition) {
-            goOnReading(from: page, slot, topic, &turn)
+            continueReading(from: page, sessionIndex, topic, &turn)
         } else {
-            settle(slot, topic, &turn)
+            settle(sessionIndex, topic, &turn)
         }
     }
 
@@ -218,7 +218,7 @@ extension Shard {
     /// Stops following the topics that only ended wildcard subscriptions matched. Sends the reply when all topics are
     /// checked.
     private mutating func leave(
-        _ leaving: TopicWork.Leaving, _ slot: SessionIndex, _ turn: inout Turn
+        _ leaving: TopicWork.Leaving, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         var leaving = leaving
         let isDone: Bool
@@ -227,7 +227,7 @@ extension Shard {
             let portion = topics.names.matching(filter, after: last, limit: topicWork.left)
             topicWork.spend(portion.count)
             for topic in portion.names.compactMap({ topics.index(of: $0) }) {
-                refresh(slot, topic, &turn)
+                refresh(sessionIndex, topic, &turn)
             }
             leaving.topics = .matching(filter, after: portion.last)
             isDone = portion.last == nil
@@ -236,14 +236,14 @@ extension Shard {
             topicWork.spend(portion.count)
             for topic in portion {
                 guard let name = topics[ifKnown: topic]?.name, !filters.matches(name).isEmpty else { continue }
-                refresh(slot, topic, &turn)
+                refresh(sessionIndex, topic, &turn)
             }
             leaving.topics = .among(followed[portion.endIndex...], filters)
             isDone = portion.endIndex == followed.endIndex
         }
         guard isDone else { return .leave(leaving) }
-        let connection = sessions[slot].connection
-        sessions[slot].completeDeferredReply()
+        let connection = sessions[sessionIndex].connection
+        sessions[sessionIndex].completeDeferredReply()
         for filter in leaving.filters { turn.answer(.unsubscribed(filter), connection, leaving.reference) }
         return nil
     }
@@ -253,21 +253,21 @@ extension Shard {
     /// Stops following topics that the session may no longer read. Then follows topics that match its wildcards and
     /// that it may read now.
     private mutating func checkAccess(
-        _ check: TopicWork.AccessCheck, _ slot: SessionIndex, _ turn: inout Turn
+        _ check: TopicWork.AccessCheck, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         var check = check
         let portion = check.followed.prefix(topicWork.left)
         topicWork.spend(portion.count)
-        for topic in portion { checkFollowing(slot, topic, &turn) }
+        for topic in portion { checkFeedAccess(sessionIndex, topic, &turn) }
         check.followed = check.followed[portion.endIndex...]
-        guard check.offersTopics, !sessions[slot].wildcards.isEmpty else {
+        guard check.offersTopics, !sessions[sessionIndex].wildcards.isEmpty else {
             return check.followed.isEmpty ? nil : .checkAccess(check)
         }
         guard !topicWork.isExhausted else { return .checkAccess(check) }
         let names = topics.names.matching(nil, after: check.last, limit: topicWork.left)
         topicWork.spend(names.count)
         for name in names.names {
-            if let topic = topics.index(of: name) { joinByWildcard(slot, topic, isNew: false, &turn) }
+            if let topic = topics.index(of: name) { joinByWildcard(sessionIndex, topic, isNew: false, &turn) }
         }
         check.last = names.last
         return names.last == nil ? nil : .checkAccess(check)

@@ -24,9 +24,9 @@ package struct SubscribeTask {
     var selector: Selector
     let since: Command.Since?
     let snapshot: Bool?
-    let presence: Command.PresenceWish
+    let presence: Command.PresenceOptions
     let responds: Bool
-    let group: Command.GroupWish?
+    let group: Command.GroupOptions?
     let holdsInterest: Bool
     /// Whether a majority of the nodes knows the queue group.
     var isGroupRecorded = false
@@ -69,7 +69,7 @@ package struct SubscribeTask {
     }
 
     /// The number of cursor entries that the session must store until the subscription is active.
-    var placeCount: Int { filter.exact == nil ? places?.placeCount ?? 0 : 0 }
+    var entryCount: Int { filter.exact == nil ? places?.entryCount ?? 0 : 0 }
 
     /// The client's cursors; nil if it gave one start for all topics.
     var places: [TopicName: Cursor]? {
@@ -82,5 +82,5 @@ package struct SubscribeTask {
 
 extension [TopicName: Cursor] {
     /// The number of entries that count towards the limit: one for each topic and one for each partition.
-    var placeCount: Int { values.reduce(count) { $0 + $1.entryCount } }
+    var entryCount: Int { values.reduce(count) { $0 + $1.entryCount } }
 }

@@ -16,7 +16,7 @@ struct TopicWork {
         /// Makes a subscription live.
         case activate(SubscribeTask.ID)
         /// Continues to make a wildcard subscription live.
-        case goOnActivating
+        case continueActivation
         case unsubscribe([TopicFilter], RequestReference)
         case leave(Leaving)
         case checkAccess(AccessCheck)

@@ -7,7 +7,7 @@ import Model
 struct WildcardActivation {
     let task: SubscribeTask
     /// The presence options of the subscription that this one replaces.
-    let presenceBefore: Command.PresenceWish
+    let presenceBefore: Command.PresenceOptions
     /// The last topic that was checked.
     var last: TopicName?
     /// The gathered topics. They are ordered by name, except for topics that were created in the meantime. Some may
@@ -18,7 +18,7 @@ struct WildcardActivation {
     /// How many topics were released; nil before the reply was sent.
     private(set) var released: Int?
 
-    init(_ task: SubscribeTask, presenceBefore: Command.PresenceWish) {
+    init(_ task: SubscribeTask, presenceBefore: Command.PresenceOptions) {
         self.task = task
         self.presenceBefore = presenceBefore
     }

@@ -2,14 +2,14 @@ import Model
 
 extension Shard {
     mutating func createTopic(
-        _ create: Command.CreateTopic, _ reference: RequestReference, _ slot: SessionIndex,
+        _ create: Command.CreateTopic, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
-        let session = sessions[slot]
+        let session = sessions[sessionIndex]
         let owner = create.owner ?? session.principal.user
         let action = AuditedAction(.createTopic, on: create.name.text, create.kind == .table ? "a table" : "")
         if let refusal = creationRefusal(create, owner, session.principal) {
-            return refuse(action, refusal, reference, slot, &turn)
+            return refuse(action, refusal, reference, sessionIndex, &turn)
         }
         let rule = access.rule(for: create.name)
         let creation = TopicCreation(
@@ -20,7 +20,7 @@ extension Shard {
                     ? rule?.retention ?? settings.defaultRetention : create.retention,
                 permission: create.permission ?? rule?.permission ?? settings.defaultPermission))
         let result = ledger.createTopic(creation)
-        finishWrite(action, result, reference, slot, &turn) { .topicCreated($0) }
+        finishWrite(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
     }
 
     /// Finds a topic that is about to be used. If it does not exist, creates it, provided that a rule allows this and
@@ -28,13 +28,13 @@ extension Shard {
     ///
     /// - Throws: a refusal if the topic does not exist and was not created.
     mutating func findOrCreate(
-        _ name: TopicName, toDo action: AccessAction, _ slot: SessionIndex, _ turn: inout Turn
+        _ name: TopicName, toDo action: AccessAction, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) -> TopicIndex {
         if let topic = find(name, &turn) { return topic }
-        let principal = sessions[slot].principal
+        let principal = sessions[sessionIndex].principal
         guard !name.isSystem, let rule = access.rule(for: name), rule.isCreatedOnUse,
-            access.decides(.create, on: name, nil, for: principal) == nil,
-            access.decides(action, on: name, nil, for: principal) == nil
+            access.refusal(of: .create, on: name, nil, for: principal) == nil,
+            access.refusal(of: action, on: name, nil, for: principal) == nil
         else { throw access.refusalOfMissing(name, action, for: principal) }
         let creation = TopicCreation(
             name: name, kind: .stream, durability: rule.durability, owner: rule.owner ?? principal.user,
@@ -44,7 +44,7 @@ extension Shard {
                 permission: rule.permission ?? settings.defaultPermission))
         // The new topic's permissions may exclude its creator. The topic would then be useless to them, so it is not
         // created.
-        if let refusal = access.decides(action, on: name, creation.preview, for: principal) { throw refusal }
+        if let refusal = access.refusal(of: action, on: name, creation.preview, for: principal) { throw refusal }
         let result = ledger.createTopic(creation)
         // Another event loop may have created the topic first.
         if let topic = find(name, &turn) { return topic }
@@ -53,54 +53,54 @@ extension Shard {
     }
 
     mutating func destroyTopic(
-        _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
+        _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let action = AuditedAction(.deleteTopic, on: name.text)
-        guard authorize(action, name, reference, slot, &turn) != nil else { return }
+        guard authorize(action, name, reference, sessionIndex, &turn) != nil else { return }
         let result = ledger.destroyTopic(name)
         // Its dead letters are deleted too. Otherwise, the next owner of a topic with this name could read them.
         if case .success = result, let letters = name.deadLetters { _ = ledger.destroyTopic(letters) }
-        finishWrite(action, result, reference, slot, &turn) {
+        finishWrite(action, result, reference, sessionIndex, &turn) {
             .topicDestroyed($0.name)
         }
     }
 
     mutating func changeTopic(
         _ name: TopicName, _ retention: Retention?, _ permission: PermissionMask?, _ reference: RequestReference,
-        _ slot: SessionIndex, _ turn: inout Turn
+        _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let action = AuditedAction(changing: name, retention, permission)
-        guard let topic = authorize(action, name, reference, slot, &turn) else {
+        guard let topic = authorize(action, name, reference, sessionIndex, &turn) else {
             return
         }
         if retention ?? .unlimited != .unlimited, topics[topic].definition.kind == .table {
-            return turn.refuse(Self.tableRetention, sessions[slot].connection, reference)
+            return turn.refuse(Self.tableRetention, sessions[sessionIndex].connection, reference)
         }
         if let refusal = retention.flatMap(Self.retentionRefusal) {
-            return turn.refuse(refusal, sessions[slot].connection, reference)
+            return turn.refuse(refusal, sessions[sessionIndex].connection, reference)
         }
         let result = ledger.changeTopic(name, retention: retention, permission: permission)
-        finishWrite(action, result, reference, slot, &turn) { .topicChanged($0) }
+        finishWrite(action, result, reference, sessionIndex, &turn) { .topicChanged($0) }
     }
 
     mutating func listTopics(
-        _ list: Command.ListTopics, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
+        _ list: Command.ListTopics, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        let session = sessions[slot]
+        let session = sessions[sessionIndex]
         guard (1...settings.listedTopics).contains(list.limit) else {
             let refusal = Refusal.invalidMessage("\"limit\" is \(list.limit); it must be 1 to \(settings.listedTopics)")
             return turn.refuse(refusal, session.connection, reference)
         }
-        sessions[slot].deferReply()
-        sessions[slot].reads.enqueue(.list(TopicListing(list: list, reference: reference, last: list.after)))
-        startReads(slot, &turn)
+        sessions[sessionIndex].deferReply()
+        sessions[sessionIndex].reads.enqueue(.list(TopicListing(list: list, reference: reference, last: list.after)))
+        startReads(sessionIndex, &turn)
     }
 
     /// Continues a list of topics. Returns false if the session has checked so many names that other sessions must have
     /// their turn.
-    mutating func goOn(with listing: inout TopicListing, _ slot: SessionIndex, _ turn: inout Turn) -> Bool {
-        let (list, connection) = (listing.list, sessions[slot].connection)
-        let limit = settings.namesPerTurn - sessions[slot].reads.namesChecked
+    mutating func goOn(with listing: inout TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
+        let (list, connection) = (listing.list, sessions[sessionIndex].connection)
+        let limit = settings.namesPerTurn - sessions[sessionIndex].reads.namesChecked
         var (count, more) = (0, false)
         var (last, found) = (listing.last, listing.found)
         topics.names.forEach(from: last?.text ?? "") { name in
@@ -108,7 +108,7 @@ extension Shard {
             guard count < limit else { return false }
             count += 1
             if list.filter?.matches(name) ?? true, let topic = topics.index(of: name),
-                let definition = topics[ifKnown: topic]?.definition, readRefusal(slot, topic) == nil
+                let definition = topics[ifKnown: topic]?.definition, readRefusal(sessionIndex, topic) == nil
             {
                 more = found.count == list.limit
                 if more { return false }
@@ -117,7 +117,7 @@ extension Shard {
             last = name
             return true
         }
-        sessions[slot].reads.countCheckedNames(count)
+        sessions[sessionIndex].reads.countCheckedNames(count)
         (listing.last, listing.found) = (last, found)
         guard more || count < limit else { return false }
         sessions.completeDeferredReply(of: connection)
@@ -126,13 +126,13 @@ extension Shard {
     }
 
     mutating func describeTopic(
-        _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
+        _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        guard let topic = authorize(.read, name, reference, slot, &turn) else {
+        guard let topic = authorize(.read, name, reference, sessionIndex, &turn) else {
             return
         }
-        let id = turn.newRead(for: .describe(sessions[slot].connection, reference))
-        sessions[slot].deferReply()
+        let id = turn.newRead(for: .describe(sessions[sessionIndex].connection, reference))
+        sessions[sessionIndex].deferReply()
         turn.emit(.describe(id, topics[topic].definition))
     }
 
@@ -153,19 +153,19 @@ extension Shard {
     }
 
     mutating func topicPermission(
-        _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
+        _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        guard let topic = authorize(.read, name, reference, slot, &turn) else {
+        guard let topic = authorize(.read, name, reference, sessionIndex, &turn) else {
             return
         }
-        turn.answer(.permission(topics[topic].definition), sessions[slot].connection, reference)
+        turn.answer(.permission(topics[topic].definition), sessions[sessionIndex].connection, reference)
     }
 
     mutating func readHistory(
-        _ history: Command.History, _ reference: RequestReference, _ slot: SessionIndex,
+        _ history: Command.History, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
-        let connection = sessions[slot].connection
+        let connection = sessions[sessionIndex].connection
         guard (1...settings.historyMessages).contains(history.limit) else {
             let refusal = Refusal.invalidMessage(
                 "\"limit\" is \(history.limit); it must be 1 to \(settings.historyMessages)")
@@ -176,7 +176,7 @@ extension Shard {
             return turn.refuse(refusal, connection, reference)
         }
         guard
-            let topic = authorize(.read, history.topic, reference, slot, &turn)
+            let topic = authorize(.read, history.topic, reference, sessionIndex, &turn)
         else { return }
         if history.rowsOnly, topics[topic].definition.kind != .table {
             return turn.refuse(.notATable(history.topic), connection, reference)
@@ -186,30 +186,30 @@ extension Shard {
             mode: .history(since: history.since, until: history.until, before: history.before),
             messageLimit: history.limit, byteLimit: settings.historyBytes)
         let purpose = ReadPurpose.history(connection, reference, history.topic, rowsOnly: history.rowsOnly)
-        answer(reference, by: read, for: purpose, slot, &turn)
+        answer(reference, by: read, for: purpose, sessionIndex, &turn)
     }
 
     /// Queues a read for a request. At most ``ShardSettings/catchUpsPerConnection`` reads of a connection run at once,
     /// so that a client that requests much or reads slowly does not fill the memory with answers.
     mutating func answer(
-        _ reference: RequestReference, by read: TopicRead, for purpose: ReadPurpose, _ slot: SessionIndex,
+        _ reference: RequestReference, by read: TopicRead, for purpose: ReadPurpose, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
-        sessions[slot].deferReply()
-        sessions[slot].reads.enqueue(.answer(reference, purpose, read))
-        startReads(slot, &turn)
+        sessions[sessionIndex].deferReply()
+        sessions[sessionIndex].reads.enqueue(.answer(reference, purpose, read))
+        startReads(sessionIndex, &turn)
     }
 
     /// Returns the topic if it exists and the session has the permission for this action. Otherwise, refuses the
     /// request.
     mutating func authorize(
-        _ action: AccessAction, _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex,
+        _ action: AccessAction, _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) -> TopicIndex? {
-        switch find(name, toDo: action, slot, &turn) {
+        switch find(name, toDo: action, sessionIndex, &turn) {
         case .success(let topic): return topic
         case .failure(let refusal):
-            turn.refuse(refusal, sessions[slot].connection, reference)
+            turn.refuse(refusal, sessions[sessionIndex].connection, reference)
             return nil
         }
     }
@@ -217,33 +217,33 @@ extension Shard {
     /// Returns the topic if the session may manage it. Otherwise, refuses the request and records the attempt in the
     /// audit log.
     private mutating func authorize(
-        _ action: AuditedAction, _ name: TopicName, _ reference: RequestReference, _ slot: SessionIndex,
+        _ action: AuditedAction, _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) -> TopicIndex? {
-        switch find(name, toDo: .manage, slot, &turn) {
+        switch find(name, toDo: .manage, sessionIndex, &turn) {
         case .success(let topic): return topic
         case .failure(let refusal):
-            refuse(action, refusal, reference, slot, &turn)
+            refuse(action, refusal, reference, sessionIndex, &turn)
             return nil
         }
     }
 
     /// Returns the topic if it exists and the session has the permission for this action.
     private mutating func find(
-        _ name: TopicName, toDo action: AccessAction, _ slot: SessionIndex, _ turn: inout Turn
+        _ name: TopicName, toDo action: AccessAction, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> Result<TopicIndex, Refusal> {
-        let principal = sessions[slot].principal
+        let principal = sessions[sessionIndex].principal
         guard let topic = find(name, &turn), let state = topics[ifKnown: topic] else {
             return .failure(access.refusalOfMissing(name, action, for: principal))
         }
         let definition = action == .read ? readDefinition(of: state) : state.definition
-        return access.decides(action, on: name, definition, for: principal).map { .failure($0) } ?? .success(topic)
+        return access.refusal(of: action, on: name, definition, for: principal).map { .failure($0) } ?? .success(topic)
     }
 
     private func creationRefusal(
         _ create: Command.CreateTopic, _ owner: String, _ principal: Principal
     ) -> Refusal? {
-        if let refusal = access.decides(.create, on: create.name, nil, for: principal) { return refusal }
+        if let refusal = access.refusal(of: .create, on: create.name, nil, for: principal) { return refusal }
         if owner != principal.user, !access.isAdmin(principal) {
             return .permissionDenied(action: "create for another owner", topic: create.name.text)
         }
@@ -270,16 +270,16 @@ extension Shard {
     /// Records the action in the audit log, and sends the reply when the write is on disk.
     private mutating func finishWrite(
         _ action: AuditedAction, _ result: Result<TopicWrite, Refusal>, _ reference: RequestReference,
-        _ slot: SessionIndex, _ turn: inout Turn, reply: (TopicDefinition) -> Reply
+        _ sessionIndex: SessionIndex, _ turn: inout Turn, reply: (TopicDefinition) -> Reply
     ) {
-        let connection = sessions[slot].connection
+        let connection = sessions[sessionIndex].connection
         switch result {
-        case .failure(let refusal): refuse(action, refusal, reference, slot, &turn)
+        case .failure(let refusal): refuse(action, refusal, reference, sessionIndex, &turn)
         case .success(let write):
             // Recorded now and not with the reply, because the topic changes even if the client disconnects before the
             // reply.
-            record(action, slot, &turn)
-            sessions[slot].deferReply()
+            record(action, sessionIndex, &turn)
+            sessions[sessionIndex].deferReply()
             awaitDurability(
                 .stored, write.sequence, .reply(reply(write.definition)), connection, reference, &turn)
         }

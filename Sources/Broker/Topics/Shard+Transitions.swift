@@ -34,8 +34,8 @@ extension Shard {
         }
         topics[topic].definition = definition
         if before.durability != definition.durability {
-            for slot in topics[topic].followerSlots {
-                holdInterest(of: slot, inMemoryTopic: topic, &turn)
+            for sessionIndex in topics[topic].followerSessions {
+                holdInterest(of: sessionIndex, inMemoryTopic: topic, &turn)
             }
         }
         guard
@@ -51,7 +51,7 @@ extension Shard {
 
     /// Makes sessions stop following a topic that they may no longer read.
     private mutating func checkReaders(of topic: TopicIndex, _ turn: inout Turn) {
-        for slot in topics[topic].followerSlots { checkFollowing(slot, topic, &turn) }
+        for sessionIndex in topics[topic].followerSessions { checkFeedAccess(sessionIndex, topic, &turn) }
     }
 
     /// Removes a deleted topic. All sessions stop following it. Clients that subscribed to its name are told.
@@ -61,11 +61,11 @@ extension Shard {
         groups.topicEnded(name, &topics, &turn)
         endRemovals(of: name, &turn)
         presence.topicEnded(name, &turn)
-        for slot in topics[topic].followerSlots {
-            if sessions[slot].subscriptions[TopicFilter(name)] != nil {
-                dropFollowing(slot, topic, telling: .topicUnknown(name), &turn)
+        for sessionIndex in topics[topic].followerSessions {
+            if sessions[sessionIndex].subscriptions[TopicFilter(name)] != nil {
+                endFeed(sessionIndex, topic, telling: .topicUnknown(name), &turn)
             } else {
-                unfollow(slot, topic, &turn)
+                unfollow(sessionIndex, topic, &turn)
             }
         }
         topics.remove(topic)
@@ -78,8 +78,8 @@ extension Shard {
         guard let name = topics[ifKnown: topic]?.name else { return }
         var joined: Set<ConnectionID> = []
         for connection in subscriptions.wildcards(matching: name).flatMap(\.value) {
-            guard joined.insert(connection).inserted, let slot = sessions.index(of: connection) else { continue }
-            joinByWildcard(slot, topic, isNew: isNew, &turn)
+            guard joined.insert(connection).inserted, let sessionIndex = sessions.index(of: connection) else { continue }
+            joinByWildcard(sessionIndex, topic, isNew: isNew, &turn)
         }
     }
 }

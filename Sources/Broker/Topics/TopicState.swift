@@ -29,7 +29,7 @@ struct TopicState {
     var followerCount: Int { followers.count }
 
     /// The sessions that follow it, in order.
-    var followerSlots: [SessionIndex] { followers.sorted() }
+    var followerSessions: [SessionIndex] { followers.sorted() }
 
     /// Returns at most `limit` of these sessions.
     func followers(upTo limit: Int) -> [SessionIndex] { followers.prefix(limit).sorted() }

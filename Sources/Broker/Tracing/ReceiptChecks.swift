@@ -22,7 +22,7 @@ struct ReceiptChecks {
     /// The maximum number of events that wait for a client. Further events are reported without a check.
     static let limit = 1_000
     /// How long a client has to answer before it is reported as not reading.
-    static let patience: Duration = .seconds(1)
+    static let timeout: Duration = .seconds(1)
 
     /// An event of a trace that depends on whether the client reads.
     struct Check {
@@ -50,7 +50,7 @@ struct ReceiptChecks {
     mutating func append(_ check: Check, of connection: ConnectionID) -> Bool {
         guard count < Self.limit else { return false }
         count += 1
-        clients[connection, default: Client(due: check.begin + Self.patience)].checks.append(check)
+        clients[connection, default: Client(due: check.begin + Self.timeout)].checks.append(check)
         return true
     }
 
@@ -68,7 +68,7 @@ struct ReceiptChecks {
     /// Returns the connections whose clients have not answered in time.
     mutating func takeDue(at now: MonotonicTime) -> [ConnectionID] {
         let due = clients.filter { $0.value.due <= now }.keys.sorted()
-        for connection in due { clients[connection]?.due = now + Self.patience }
+        for connection in due { clients[connection]?.due = now + Self.timeout }
         return due
     }
 
@@ -78,7 +78,7 @@ struct ReceiptChecks {
         let passed = Array(clients[connection]!.checks.prefix(ping.count))
         clients[connection]!.checks.removeFirst(ping.count)
         clients[connection]!.ping = nil
-        clients[connection]!.due = now + Self.patience
+        clients[connection]!.due = now + Self.timeout
         forget(passed.count, of: connection)
         return passed
     }
@@ -88,7 +88,7 @@ struct ReceiptChecks {
         var late: [Check] = []
         for index in clients[connection]?.checks.indices ?? 0..<0 {
             let check = clients[connection]!.checks[index]
-            guard !check.isToldLate, now - check.begin >= Self.patience else { continue }
+            guard !check.isToldLate, now - check.begin >= Self.timeout else { continue }
             late.append(check)
             clients[connection]!.checks[index].isToldLate = true
             clients[connection]!.checks[index].isAwaited = false

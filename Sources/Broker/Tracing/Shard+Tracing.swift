@@ -6,15 +6,15 @@ import Model
 
 extension Shard {
     mutating func startTrace(
-        _ command: Command.Trace, _ reference: RequestReference, _ slot: SessionIndex, _ turn: inout Turn
+        _ command: Command.Trace, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        let session = sessions[slot]
+        let session = sessions[sessionIndex]
         let subject = command.subject
         let action = AuditedAction(
             .trace, on: subject.user ?? subject.topic?.text ?? "",
             subject.user == nil ? "a topic" : subject.topic.map { "a user, in \($0)" } ?? "a user")
         do throws(Refusal) {
-            if let refusal = access.decidesMonitoring(for: session.principal) { throw refusal }
+            if let refusal = access.monitoringRefusal(for: session.principal) { throw refusal }
             guard subject.topic != nil || command.follows && subject.user?.isEmpty == false else {
                 throw .invalidMessage("name a topic, or a user whose messages are to be traced")
             }
@@ -23,9 +23,9 @@ extension Shard {
             }
             guard tracing.traces.count < Tracing.traceLimit else { throw .traceLimit(Tracing.traceLimit) }
         } catch {
-            return refuse(action, error, reference, slot, &turn)
+            return refuse(action, error, reference, sessionIndex, &turn)
         }
-        record(action, slot, &turn)
+        record(action, sessionIndex, &turn)
         let number = turn.nextNumber()
         tracing.traces[number] = Trace(command, session.connection, reference, at: turn.now)
         askForMembers(number, &turn)
@@ -40,9 +40,9 @@ extension Shard {
     }
 
     /// Ends the traces of a session that has lost the permission to monitor.
-    mutating func checkTraces(_ slot: SessionIndex, _ turn: inout Turn) {
-        let session = sessions[slot]
-        guard !tracing.traces.isEmpty, let refusal = access.decidesMonitoring(for: session.principal) else { return }
+    mutating func checkTraces(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let session = sessions[sessionIndex]
+        guard !tracing.traces.isEmpty, let refusal = access.monitoringRefusal(for: session.principal) else { return }
         for number in tracing.traces.keys.sorted() where tracing.traces[number]?.connection == session.connection {
             turn.refuse(refusal, session.connection, tracing.traces[number]!.reference)
             endTrace(number, &turn)
@@ -65,7 +65,7 @@ extension Shard {
         let order = TraceOrder(
             id: TraceID(origin: place.origin, loop: place.loop, number: number), subject: trace.command.subject,
             explains: explains, follows: follows, isForNode: true)
-        turn.emit(.errand(.trace(order), to: node, loop: 0))
+        turn.emit(.peerMessage(.trace(order), to: node, loop: 0))
     }
 
     private mutating func askForMembers(_ number: UInt64, _ turn: inout Turn) {
@@ -115,9 +115,9 @@ extension Shard {
                 order(number, trace, node, explains: isNew, follows: trace.command.follows, &turn)
             }
         }
-        tellMissing(&trace, at: turn.now)
+        reportMissing(&trace, at: turn.now)
         tracing.traces[number] = trace
-        settleAnswers(number, &turn)
+        markReadyIfAnswered(number, &turn)
         tell(number, &turn)
     }
 
@@ -150,7 +150,7 @@ extension Shard {
     }
 
     /// Reports messages that have not arrived at a node in time.
-    private func tellMissing(_ trace: inout Trace, at now: Now) {
+    private func reportMissing(_ trace: inout Trace, at now: Now) {
         for journey in trace.takeDue(at: now.monotonic) {
             guard isOnDisk(journey.topic) else { continue }
             for (id, member) in trace.members.sorted(by: { $0.key < $1.key }) where !journey.reached.contains(id) {
@@ -162,14 +162,14 @@ extension Shard {
     /// Handles a report about a trace from an event loop of any node.
     mutating func traced(_ report: TraceReport, _ turn: inout Turn) {
         guard report.id.origin == place.origin, var trace = tracing.traces[report.id.number],
-            let slot = sessions.index(of: trace.connection)
+            let sessionIndex = sessions.index(of: trace.connection)
         else { return }
         for event in report.events {
             var event = event
             let about = NodeID(event.node) ?? report.node
             if about != report.node, noteFormerUsers(event, of: about, &trace) { continue }
             event.node = trace.members[about]?.name ?? event.node
-            if !event.data.isEmpty, !mayRead(event.topic, sessions[slot].principal) { event.data = [] }
+            if !event.data.isEmpty, !mayRead(event.topic, sessions[sessionIndex].principal) { event.data = [] }
             trace.append([event])
             note(event, from: report.node, &trace, at: turn.now)
         }
@@ -179,7 +179,7 @@ extension Shard {
             trace.answers[report.node]!.answered.insert(report.loop)
         }
         tracing.traces[report.id.number] = trace
-        settleAnswers(report.id.number, &turn)
+        markReadyIfAnswered(report.id.number, &turn)
         tell(report.id.number, &turn)
     }
 
@@ -226,12 +226,12 @@ extension Shard {
 
     private func mayRead(_ name: TopicName?, _ principal: Principal) -> Bool {
         guard let state = name.flatMap({ topics[$0] }) else { return false }
-        return access.decides(.read, on: state.name, readDefinition(of: state), for: principal) == nil
+        return access.refusal(of: .read, on: state.name, readDefinition(of: state), for: principal) == nil
     }
 
     /// Marks a trace as ready when all nodes have answered, or after a timeout. Reports the nodes that have not
     /// answered.
-    private mutating func settleAnswers(_ number: UInt64, _ turn: inout Turn) {
+    private mutating func markReadyIfAnswered(_ number: UInt64, _ turn: inout Turn) {
         guard var trace = tracing.traces[number], !trace.isReady, !trace.answers.isEmpty,
             trace.isAnswered || turn.now.monotonic >= trace.answersDue
         else { return }
@@ -306,7 +306,7 @@ extension Shard {
     }
 }
 
-extension ClusterView.Member {
+extension ClusterSummary.Member {
     /// Why the member receives no messages from this node; nil if it does.
     fileprivate var trouble: String? {
         switch state {

@@ -14,7 +14,7 @@ extension Shard {
             var own = order
             own.isForNode = false
             for loop in 0..<place.loops where loop != place.loop {
-                turn.emit(.errand(.trace(own), to: place.origin.node, loop: loop))
+                turn.emit(.peerMessage(.trace(own), to: place.origin.node, loop: loop))
             }
         }
         tracing.take(order, at: turn.now)
@@ -67,21 +67,21 @@ extension Shard {
     private func send(_ events: [TraceEvent], for trace: TraceID, isComplete: Bool, _ turn: inout Turn) {
         let report = TraceReport(
             id: trace, events: events, node: place.origin.node, loop: place.loop, loops: isComplete ? place.loops : 0)
-        turn.emit(.errand(.traced(report), to: trace.origin.node, loop: trace.loop))
+        turn.emit(.peerMessage(.traced(report), to: trace.origin.node, loop: trace.loop))
     }
 
     /// Reports the connections and subscriptions of a user.
     private func describe(_ user: String, at now: Now) -> [TraceEvent] {
-        let slots = sessions.sessions(of: user, upTo: Self.subscriberLimit)
-        var events = slots.map { slot in
-            let filters = sessions[slot].subscriptions.keys(upTo: SessionSummary.filterLimit).sorted()
-            let words = Self.words(for: filters, of: sessions[slot].subscriptions.count)
-            return event(.subscriber, at: now.wall, nil, client(slot), .connected, "it has subscribed to \(words)")
+        let storage = sessions.sessions(of: user, upTo: Self.subscriberLimit)
+        var events = storage.map { sessionIndex in
+            let filters = sessions[sessionIndex].subscriptions.keys(upTo: SessionSummary.filterLimit).sorted()
+            let words = Self.words(for: filters, of: sessions[sessionIndex].subscriptions.count)
+            return event(.subscriber, at: now.wall, nil, client(sessionIndex), .connected, "it has subscribed to \(words)")
         }
-        if slots.isEmpty, let entry = sessions.ended.last(of: user) { events.append(closed(entry, nil)) }
-        if sessions.count(of: user) > slots.count {
+        if storage.isEmpty, let entry = sessions.ended.last(of: user) { events.append(closed(entry, nil)) }
+        if sessions.count(of: user) > storage.count {
             var more = event(.more, at: now.wall, nil)
-            more.count = UInt64(sessions.count(of: user) - slots.count)
+            more.count = UInt64(sessions.count(of: user) - storage.count)
             events.append(more)
         }
         return events
@@ -122,9 +122,9 @@ extension Shard {
     }
 
     /// Remembers that a subscription was refused, and reports it to traces.
-    mutating func noteRefusal(of filter: TopicFilter, _ refusal: Refusal, _ slot: SessionIndex, _ turn: inout Turn) {
+    mutating func noteRefusal(of filter: TopicFilter, _ refusal: Refusal, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let refused = RefusedSubscription(
-            time: turn.now.wall, filter: filter, reason: refusal.sentence, client: client(slot))
+            time: turn.now.wall, filter: filter, reason: refusal.sentence, client: client(sessionIndex))
         tracing.refusals.append(refused)
         for index in tracing.watches.indices where concerns(refused, tracing.watches[index].subject) {
             guard tracing.admitsMessage(index, at: turn.now.monotonic) else { continue }
@@ -161,22 +161,22 @@ extension Shard {
         let (names, count) = sessions.users
         let list = UserList(origin: place.origin, loop: place.loop, names: names, count: count)
         for run in outdated where run.node != place.origin.node {
-            turn.emit(.errand(.users(list), to: run.node, loop: 0))
+            turn.emit(.peerMessage(.users(list), to: run.node, loop: 0))
         }
     }
 
     /// Reports whether the sessions of a user receive a topic's messages, and why not. Without a user, reports this for
     /// some of the topic's subscribers.
     private func explain(_ name: TopicName, to user: String?, at now: Now) -> [TraceEvent] {
-        let slots = user.map { sessions.sessions(of: $0, upTo: Self.subscriberLimit) } ?? subscribers(of: name)
-        var events = slots.prefix(Self.subscriberLimit).map { slot in
-            let (outcome, reason) = standing(slot, name)
-            return event(.subscriber, at: now.wall, name, client(slot), outcome, reason)
+        let storage = user.map { sessions.sessions(of: $0, upTo: Self.subscriberLimit) } ?? subscribers(of: name)
+        var events = storage.prefix(Self.subscriberLimit).map { sessionIndex in
+            let (outcome, reason) = standing(sessionIndex, name)
+            return event(.subscriber, at: now.wall, name, client(sessionIndex), outcome, reason)
         }
         let ended = user.map { sessions.ended.last(of: $0).map { [$0] } ?? [] } ?? sessions.ended.newest(5, of: name)
         // A user who has connected again is not reported as disconnected.
         for entry in ended where sessions.count(of: entry.user) == 0 { events.append(closed(entry, name)) }
-        return events + more(than: slots.count, name, user, at: now)
+        return events + more(than: storage.count, name, user, at: now)
     }
 
     /// Returns an event with the number of subscribers that were not reported individually.
@@ -195,39 +195,39 @@ extension Shard {
         var found = topics[topic].followers(upTo: Self.subscriberLimit)
         for (_, connections) in subscriptions.wildcards(matching: name).prefix(Self.subscriberLimit) {
             for connection in connections.prefix(Self.subscriberLimit) {
-                guard let slot = sessions.index(of: connection), sessions[slot].followings[topic] == nil,
-                    !found.contains(slot)
+                guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].feeds[topic] == nil,
+                    !found.contains(sessionIndex)
                 else { continue }
-                found.append(slot)
+                found.append(sessionIndex)
             }
         }
         return found
     }
 
     /// Whether a session receives a topic's messages, and why not.
-    private func standing(_ slot: SessionIndex, _ name: TopicName) -> (TraceEvent.Outcome, String) {
-        let session = sessions[slot]
+    private func standing(_ sessionIndex: SessionIndex, _ name: TopicName) -> (TraceEvent.Outcome, String) {
+        let session = sessions[sessionIndex]
         guard let topic = topics.index(of: name) else {
             return (
-                .unsubscribed, "the topic does not exist; it has subscribed to \(subscriptions(of: slot, near: name))"
+                .unsubscribed, "the topic does not exist; it has subscribed to \(subscriptions(of: sessionIndex, near: name))"
             )
         }
-        if let following = session.followings[topic] {
+        if let feed = session.feeds[topic] {
             if let group = memberships.group(of: session.connection, in: name)?.name {
                 return (.group, "each message goes to one member of its group \"\(group)\"")
             }
-            if case .reading = following.stage { return (.queued, delay(of: session)) }
-            guard let selectors = following.selectors else { return (.sent, "") }
+            if case .reading = feed.stage { return (.queued, delay(of: session)) }
+            guard let selectors = feed.selectors else { return (.sent, "") }
             return (.filtered, "it gets only messages with \(Self.words(for: selectors))")
         }
         let permission = access.obstacle(to: .read, name, readDefinition(of: topics[topic]), for: session.principal)
         let filter = TopicFilter(name)
-        let isSubscribed = session.subscriptions[filter] != nil || !wildcards(slot, matching: name).isEmpty
+        let isSubscribed = session.subscriptions[filter] != nil || !wildcards(sessionIndex, matching: name).isEmpty
         if let permission { return (.forbidden, permission) }
         if isSubscribed || session.tasks[filter] != nil { return (.subscribing, "its subscription is not live yet") }
         let others =
             session.subscriptions.count == 0
-            ? "" : ", only to \(subscriptions(of: slot, near: name)), which does not match \"\(name)\""
+            ? "" : ", only to \(subscriptions(of: sessionIndex, near: name)), which does not match \"\(name)\""
         return (.unsubscribed, "it has not subscribed to the topic\(others)")
     }
 
@@ -244,11 +244,11 @@ extension Shard {
 
     /// Names some subscriptions of a session. First come those with similar names, which the user may have confused with
     /// the topic.
-    private func subscriptions(of slot: SessionIndex, near name: TopicName) -> String {
-        let filters = sessions[slot].subscriptions.keys(upTo: 1_000).sorted()
+    private func subscriptions(of sessionIndex: SessionIndex, near name: TopicName) -> String {
+        let filters = sessions[sessionIndex].subscriptions.keys(upTo: 1_000).sorted()
         let near = filters.filter { $0.isNear(name) }
         return Self.words(
-            for: near + filters.filter { !$0.isNear(name) }, of: sessions[slot].subscriptions.count)
+            for: near + filters.filter { !$0.isNear(name) }, of: sessions[sessionIndex].subscriptions.count)
     }
 
     /// Names at most three filters, and says how many more there are.
@@ -369,8 +369,8 @@ extension Shard {
                 draft = batch.drafts[next]
                 next += 1
             }
-            guard let slot = sessions.index(of: entry.connection) else { continue }
-            let client = client(slot)
+            guard let sessionIndex = sessions.index(of: entry.connection) else { continue }
+            let client = client(sessionIndex)
             for index in tracing.watches.indices {
                 let subject = tracing.watches[index].subject
                 guard subject.includes(entry.topic), subject.tellsOrigin(of: client.user),
@@ -403,21 +403,21 @@ extension Shard {
             guard subject.includes(message.topic) else { continue }
             let tellsOrigin = subject.tellsOrigin(of: message.publisher) && place.loop == 0
             let isForAll = subject.tellsEverybody(of: message.publisher)
-            let slots =
+            let storage =
                 isForAll
                 ? subscribers(of: message.topic)
                 : subject.user.map { sessions.sessions(of: $0, upTo: Self.subscriberLimit) } ?? []
             var selected = SelectedMessage(message)
             var events: [TraceEvent] = []
-            for slot in slots.prefix(Self.subscriberLimit) {
+            for sessionIndex in storage.prefix(Self.subscriberLimit) {
                 // If a user is traced in all topics, only topics that the user has subscribed to are reported.
                 let isWanted =
-                    sessions[slot].followings[topic] != nil || !wildcards(slot, matching: message.topic).isEmpty
+                    sessions[sessionIndex].feeds[topic] != nil || !wildcards(sessionIndex, matching: message.topic).isEmpty
                 guard subject.topic != nil || isWanted else { continue }
-                let (outcome, reason) = outcome(of: item, &selected, slot, topic)
-                events.append(event(.delivery, at: turn.now.wall, message.topic, client(slot), outcome, reason))
+                let (outcome, reason) = outcome(of: item, &selected, sessionIndex, topic)
+                events.append(event(.delivery, at: turn.now.wall, message.topic, client(sessionIndex), outcome, reason))
             }
-            if isForAll { events += more(than: slots.count, message.topic, nil, at: turn.now) }
+            if isForAll { events += more(than: storage.count, message.topic, nil, at: turn.now) }
             if tellsOrigin {
                 let publisher = TraceEvent.Client(user: message.publisher, session: message.source)
                 events.insert(event(.arrived, at: turn.now.wall, message.topic, publisher), at: 0)
@@ -430,37 +430,37 @@ extension Shard {
 
     /// What happens to a message for one session.
     private func outcome(
-        of item: Sequenced, _ selected: inout SelectedMessage, _ slot: SessionIndex, _ topic: TopicIndex
+        of item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ topic: TopicIndex
     ) -> (TraceEvent.Outcome, String) {
-        let (session, name) = (sessions[slot], selected.message.topic)
-        guard let following = session.followings[topic], memberships.group(of: session.connection, in: name) == nil
+        let (session, name) = (sessions[sessionIndex], selected.message.topic)
+        guard let feed = session.feeds[topic], memberships.group(of: session.connection, in: name) == nil
         else {
-            return standing(slot, name)
+            return standing(sessionIndex, name)
         }
         if item.isLost { return (.lost, "no node has the message any more") }
-        if case .reading = following.stage { return (.queued, delay(of: session)) }
-        return sight(of: item, &selected, slot, following)
+        if case .reading = feed.stage { return (.queued, delay(of: session)) }
+        return sight(of: item, &selected, sessionIndex, feed)
     }
 
     /// Whether a client is shown a message that reaches its session, and why not.
     private func sight(
-        of item: Sequenced, _ selected: inout SelectedMessage, _ slot: SessionIndex, _ following: Following
+        of item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ feed: TopicFeed
     ) -> (TraceEvent.Outcome, String) {
         if item.isSilent { return (.sent, "it had the same message before") }
-        if case .hidden = sight(of: item, selected.message, slot) {
+        if case .hidden = sight(of: item, selected.message, sessionIndex) {
             return (.forbidden, "it is not among the row's readers")
         }
-        guard let selectors = following.selectors, !selected.passes(selectors) else { return (.sent, "") }
+        guard let selectors = feed.selectors, !selected.passes(selectors) else { return (.sent, "") }
         return (.filtered, "it gets only messages with \(Self.words(for: selectors))")
     }
 
     /// Reports the messages that a slow session receives from the log, and those that are missing there.
     mutating func trace(
-        _ items: some Collection<Sequenced>, _ gaps: [Gap] = [], fromLogTo slot: SessionIndex, _ topic: TopicIndex,
+        _ items: some Collection<Sequenced>, _ gaps: [Gap] = [], fromLogTo sessionIndex: SessionIndex, _ topic: TopicIndex,
         _ turn: inout Turn
     ) {
-        guard let name = topics[ifKnown: topic]?.name, let following = sessions[slot].followings[topic] else { return }
-        let client = client(slot)
+        guard let name = topics[ifKnown: topic]?.name, let feed = sessions[sessionIndex].feeds[topic] else { return }
+        let client = client(sessionIndex)
         for index in tracing.watches.indices {
             let watch = tracing.watches[index]
             guard watch.subject.includes(name), watch.subject.user.map({ $0 == client.user }) ?? true else { continue }
@@ -470,7 +470,7 @@ extension Shard {
                     continue
                 }
                 var selected = SelectedMessage(message)
-                let (outcome, reason) = sight(of: item, &selected, slot, following)
+                let (outcome, reason) = sight(of: item, &selected, sessionIndex, feed)
                 var told = event(
                     .delivery, at: turn.now.wall, name, client, outcome, reason.isEmpty ? "from the log" : reason)
                 told.message = item.record.stamp
@@ -486,9 +486,9 @@ extension Shard {
 
     /// Reports which member of a group receives a message.
     mutating func trace(
-        _ work: WorkErrand, _ slot: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
+        _ work: GroupDelivery, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
-        let (name, client) = (work.key.topic, client(slot))
+        let (name, client) = (work.key.topic, client(sessionIndex))
         for index in tracing.watches.indices {
             let subject = tracing.watches[index].subject
             guard subject.includes(name), subject.user.map({ $0 == client.user }) ?? true,
@@ -501,12 +501,12 @@ extension Shard {
     }
 
     /// Reports that the connection of a subscriber has closed.
-    mutating func traceEnd(_ end: SessionEnd, _ slot: SessionIndex, _ turn: inout Turn) {
-        let client = client(slot)
+    mutating func traceEnd(_ end: SessionEnd, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let client = client(sessionIndex)
         for index in tracing.watches.indices {
             let subject = tracing.watches[index].subject
             let name = subject.topic?.exact
-            let isFollower = name.flatMap { topics.index(of: $0) }.map { sessions[slot].followings[$0] != nil } ?? false
+            let isFollower = name.flatMap { topics.index(of: $0) }.map { sessions[sessionIndex].feeds[$0] != nil } ?? false
             guard subject.user.map({ $0 == client.user }) ?? isFollower else { continue }
             report([event(.closed, at: end.time, isFollower ? name : nil, client, nil, end.reason)], index, &turn)
         }
@@ -516,7 +516,7 @@ extension Shard {
         let id = tracing.watches[index].id
         let report = TraceReport(
             id: id, events: events, leftOut: tracing.takeLeftOut(index), node: place.origin.node, loop: place.loop)
-        turn.emit(.errand(.traced(report), to: id.origin.node, loop: id.loop))
+        turn.emit(.peerMessage(.traced(report), to: id.origin.node, loop: id.loop))
     }
 
     private func event(
@@ -529,8 +529,8 @@ extension Shard {
     }
 
     /// Describes a session for operators. A branch has the connection of its main session.
-    private func client(_ slot: SessionIndex) -> TraceEvent.Client {
-        let session = sessions[slot]
+    private func client(_ sessionIndex: SessionIndex) -> TraceEvent.Client {
+        let session = sessions[sessionIndex]
         let place = TraceEvent.Client.Place(
             loop: place.loop, connection: session.root ?? session.connection, dialect: session.dialect)
         return TraceEvent.Client(user: session.principal.user, session: session.name, place: place)

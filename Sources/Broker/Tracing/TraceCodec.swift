@@ -97,7 +97,7 @@ extension ByteReader {
 
     mutating func report() throws(FormatError) -> TraceReport {
         let (id, leftOut, node) = (try trace(), try varint(), NodeID(rawValue: try u64()))
-        let (loop, loops) = (try count(upTo: Station.loopLimit), try count(upTo: Station.loopLimit))
+        let (loop, loops) = (try count(upTo: ConnectionAddress.loopLimit), try count(upTo: ConnectionAddress.loopLimit))
         var events: [TraceEvent] = []
         for _ in 0..<(try count(upTo: remaining)) { events.append(try event()) }
         for _ in 0..<(remaining > 0 ? try count(upTo: remaining) : 0) {
@@ -110,7 +110,7 @@ extension ByteReader {
     }
 
     mutating func users() throws(FormatError) -> UserList {
-        let (origin, loop) = (try origin(), try count(upTo: Station.loopLimit))
+        let (origin, loop) = (try origin(), try count(upTo: ConnectionAddress.loopLimit))
         let (all, listed) = (try count(upTo: Int(UInt32.max)), try count(upTo: UserList.limit))
         var names: [String] = []
         for _ in 0..<listed { names.append(try string()) }
@@ -119,7 +119,7 @@ extension ByteReader {
     }
 
     private mutating func trace() throws(FormatError) -> TraceID {
-        TraceID(origin: try origin(), loop: try count(upTo: Station.loopLimit), number: try varint())
+        TraceID(origin: try origin(), loop: try count(upTo: ConnectionAddress.loopLimit), number: try varint())
     }
 
     private mutating func origin() throws(FormatError) -> Origin {
@@ -142,7 +142,7 @@ extension ByteReader {
             event.client = TraceEvent.Client(user: try string(), session: try string())
             if client > 1 {
                 event.client?.place = TraceEvent.Client.Place(
-                    loop: try count(upTo: Station.loopLimit), connection: try connection(), dialect: try string())
+                    loop: try count(upTo: ConnectionAddress.loopLimit), connection: try connection(), dialect: try string())
             }
         }
         if let outcome = try optional() {

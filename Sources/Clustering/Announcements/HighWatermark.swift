@@ -12,9 +12,9 @@ package struct HighWatermark: Equatable, Sendable {
         self.offset = offset
     }
 
-    init(_ place: MemoryPlace, _ offset: UInt64) {
+    init(_ place: MemoryPartition, _ offset: UInt64) {
         self.init(topic: place.topic, partition: place.partition, offset: offset)
     }
 
-    var place: MemoryPlace { MemoryPlace(topic: topic, partition: partition) }
+    var place: MemoryPartition { MemoryPartition(topic: topic, partition: partition) }
 }

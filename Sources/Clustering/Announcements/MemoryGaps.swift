@@ -22,7 +22,7 @@ package struct MemoryGaps {
     /// - Parameter run: the current run of the node. Partitions of other runs are ignored.
     /// - Returns: whether there is a gap to fetch.
     package mutating func note(
-        _ place: MemoryPlace, through offset: UInt64, _ record: Record? = nil, of run: Origin?,
+        _ place: MemoryPartition, through offset: UInt64, _ record: Record? = nil, of run: Origin?,
         in turn: inout ReplicationTurn
     ) -> Bool {
         guard offset > 0, let run, place.partition.origin == run else { return false }
@@ -37,13 +37,13 @@ package struct MemoryGaps {
     }
 
     /// Extends the deadline of a gap, because a new record of its partition has arrived.
-    package mutating func progressed(_ place: MemoryPlace, at now: MonotonicTime) {
-        origins[place.partition.origin.node]?.progressed(place, deadline: now + settings.fetchPatience)
+    package mutating func progressed(_ place: MemoryPartition, at now: MonotonicTime) {
+        origins[place.partition.origin.node]?.progressed(place, deadline: now + settings.fetchTimeout)
     }
 
     /// Reports messages as lost, because the origin's ring buffer no longer has them.
     package func lost(
-        _ place: MemoryPlace, _ offsets: ClosedRange<UInt64>, of node: NodeID, in turn: inout ReplicationTurn
+        _ place: MemoryPartition, _ offsets: ClosedRange<UInt64>, of node: NodeID, in turn: inout ReplicationTurn
     ) {
         guard origins[node]?.gaps[place] != nil, let held = turn.ledger.highWatermark(of: place),
             offsets.lowerBound - 1 <= held
@@ -54,7 +54,7 @@ package struct MemoryGaps {
     /// Ends a fetch after the node has sent what it had. Passes the early records to the ledger if they follow now.
     ///
     /// - Returns: whether the partition had a gap. Then the next one can be fetched.
-    package mutating func fetched(_ place: MemoryPlace, from node: NodeID, in turn: inout ReplicationTurn) -> Bool {
+    package mutating func fetched(_ place: MemoryPartition, from node: NodeID, in turn: inout ReplicationTurn) -> Bool {
         guard let gap = origins[node]?.gaps[place] else { return false }
         let early = origins[node]!.takeEarly(of: place)
         let held = turn.ledger.highWatermark(of: place) ?? 0
@@ -77,12 +77,12 @@ package struct MemoryGaps {
     /// The next partition to fetch from a node, and the last offset that this node has of it. Returns nil if a fetch is
     /// running or nothing can be fetched.
     package mutating func nextFetch(from node: NodeID, in turn: inout ReplicationTurn) -> (
-        place: MemoryPlace, after: UInt64
+        place: MemoryPartition, after: UInt64
     )? {
         guard let gapCount = origins[node]?.queue.count, origins[node]!.requestedAt == nil else { return nil }
         for _ in 0..<gapCount {
             let place = origins[node]!.queue.first!
-            origins[node]!.start(place, deadline: turn.now + settings.fetchPatience)
+            origins[node]!.start(place, deadline: turn.now + settings.fetchTimeout)
             // The ledger does not know the topic yet, because the record of its creation has not arrived.
             guard let held = turn.ledger.highWatermark(of: place) else {
                 origins[node]!.rotate()
@@ -123,7 +123,7 @@ package struct MemoryGaps {
     }
 
     /// Passes the early records to the ledger, and reports the missing messages as lost.
-    private func giveUp(_ gap: OriginGaps.Gap, at place: MemoryPlace, in turn: inout ReplicationTurn) {
+    private func giveUp(_ gap: OriginGaps.Gap, at place: MemoryPartition, in turn: inout ReplicationTurn) {
         for record in gap.early {
             guard let message = record.message else { continue }
             turn.ledger.raise([HighWatermark(place, message.offset - 1)])

@@ -3,8 +3,8 @@ import Model
 /// The gaps in one node's memory topics. They are fetched from the node's ring buffers, one partition at a time.
 struct OriginGaps {
     /// The partitions in the order in which they are fetched. The first one is fetched now.
-    private(set) var queue: ArraySlice<MemoryPlace> = []
-    private(set) var gaps: [MemoryPlace: Gap] = [:]
+    private(set) var queue: ArraySlice<MemoryPartition> = []
+    private(set) var gaps: [MemoryPartition: Gap] = [:]
     /// The size of the records that wait for earlier ones, in bytes.
     private(set) var earlyBytes = 0
     /// When the first partition was requested; nil if it was not.
@@ -24,7 +24,7 @@ struct OriginGaps {
     var isEmpty: Bool { gaps.isEmpty }
 
     /// Notes that a partition continues up to an offset. Returns false if there are `limit` gaps already.
-    mutating func note(_ place: MemoryPlace, through highWatermark: UInt64, limit: Int) -> Bool {
+    mutating func note(_ place: MemoryPartition, through highWatermark: UInt64, limit: Int) -> Bool {
         if gaps[place] != nil {
             gaps[place]!.highWatermark = max(gaps[place]!.highWatermark, highWatermark)
             return true
@@ -36,7 +36,7 @@ struct OriginGaps {
     }
 
     /// Keeps an early record if there is room. Otherwise it is fetched again later.
-    mutating func keep(_ record: Record, at offset: UInt64, of place: MemoryPlace, limit: Int) {
+    mutating func keep(_ record: Record, at offset: UInt64, of place: MemoryPartition, limit: Int) {
         let cost = RecordTail.cost(of: record)
         guard gaps[place] != nil, earlyBytes + cost <= limit else { return }
         if let last = gaps[place]?.early.last?.message?.offset, last >= offset { return }
@@ -45,7 +45,7 @@ struct OriginGaps {
     }
 
     /// Removes and returns the early records of a partition.
-    mutating func takeEarly(of place: MemoryPlace) -> [Record] {
+    mutating func takeEarly(of place: MemoryPartition) -> [Record] {
         guard let records = gaps[place]?.early, !records.isEmpty else { return [] }
         gaps[place]!.early = []
         earlyBytes -= records.reduce(0) { $0 + RecordTail.cost(of: $1) }
@@ -53,14 +53,14 @@ struct OriginGaps {
     }
 
     /// Sets the deadline of a gap, unless it has one.
-    mutating func start(_ place: MemoryPlace, deadline: MonotonicTime) {
+    mutating func start(_ place: MemoryPartition, deadline: MonotonicTime) {
         if gaps[place]?.deadline == nil { gaps[place]?.deadline = deadline }
     }
 
     /// Extends the deadline of a gap, because a record has arrived.
-    mutating func progressed(_ place: MemoryPlace, deadline: MonotonicTime) { gaps[place]?.deadline = deadline }
+    mutating func progressed(_ place: MemoryPartition, deadline: MonotonicTime) { gaps[place]?.deadline = deadline }
 
-    mutating func remove(_ place: MemoryPlace) {
+    mutating func remove(_ place: MemoryPartition) {
         _ = takeEarly(of: place)
         gaps[place] = nil
         guard queue.first == place else { return queue.removeAll { $0 == place } }

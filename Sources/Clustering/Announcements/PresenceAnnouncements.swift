@@ -106,14 +106,14 @@ package struct PresenceAnnouncements {
     // MARK: All clients
 
     /// The entries of a place on all nodes, unsorted.
-    package func entries(of place: PresencePlace) -> [(node: NodeID, connection: String, entry: PresenceEntry)] {
+    package func entries(of place: PresenceScope) -> [(node: NodeID, connection: String, entry: PresenceEntry)] {
         peers.reduce(local.set.entries(of: place).map { (node, $0.key, $0.value) }) { found, peer in
             found + peer.value.set.entries(of: place).map { (peer.key, $0.key, $0.value) }
         }
     }
 
     /// The number of entries of a place on all nodes.
-    package func count(of place: PresencePlace) -> Int {
+    package func count(of place: PresenceScope) -> Int {
         peers.values.reduce(local.set.count(of: place)) { $0 + $1.set.count(of: place) }
     }
 

@@ -2,7 +2,7 @@ import Model
 
 /// The clients of one node that are present or typing.
 struct PresenceSet: Equatable {
-    private var places: [PresencePlace: [String: PresenceEntry]] = [:]
+    private var places: [PresenceScope: [String: PresenceEntry]] = [:]
     private(set) var count = 0
 
     /// Applies a change. Returns its effect and the entry concerned; nil if nothing changed.
@@ -21,9 +21,9 @@ struct PresenceSet: Equatable {
         }
     }
 
-    func entries(of place: PresencePlace) -> [String: PresenceEntry] { places[place] ?? [:] }
+    func entries(of place: PresenceScope) -> [String: PresenceEntry] { places[place] ?? [:] }
 
-    func count(of place: PresencePlace) -> Int { places[place]?.count ?? 0 }
+    func count(of place: PresenceScope) -> Int { places[place]?.count ?? 0 }
 
     subscript(key: PresenceKey) -> PresenceEntry? { places[key.place]?[key.connection] }
 

@@ -25,7 +25,7 @@ extension Replication {
         } else {
             counters.framesOutOfOrder += 1
         }
-        settleRepairs(in: &turn)
+        advanceRepairs(in: &turn)
         confirmAnnouncements(in: &turn)
         flush(in: &turn)
     }
@@ -113,7 +113,7 @@ extension Replication {
             peersVersion += 1
             lanes[index].known = vector
             lanes[index].startPush(from: vector, of: own, tail: tail)
-            tellClock(on: index, in: &turn)
+            sendClock(on: index, in: &turn)
             pullRecords(in: &turn)
         case .absent(let run): skip(run, on: index, in: &turn)
         case .vector(let vector):
@@ -123,7 +123,7 @@ extension Replication {
             lanes[index].reads.pull(origin, after: after, limit: settings.maximumWaitingPulls)
         case .pulled(let origin):
             let hasEnded = pulls.finished(
-                origin, by: peer, pause: settings.vectorInterval, patience: settings.pullPatience, at: turn.now)
+                origin, by: peer, pause: settings.vectorInterval, timeout: settings.pullTimeout, at: turn.now)
             if hasEnded { pullRecords(in: &turn) }
         case .pulse(let digest, let interest, let presence):
             lanes[index].compareAnnouncements(
@@ -154,7 +154,7 @@ extension Replication {
             guard living.contains(peer) else { return }
             let shifts = presence.receive(entries, version: version, isFirst: isFirst, isLast: isLast, from: peer)
             report(shifts, in: &turn)
-        case .errand(let loop, let bytes): turn.effects.append(.errand(loop: loop, bytes, from: peer))
+        case .peerMessage(let loop, let bytes): turn.effects.append(.peerMessage(loop: loop, bytes, from: peer))
         case .repair(let run): lanes[index].reads.repair(run)
         case .repaired(let run): repairs.answered(run, by: peer)
         case .clock(let time): turn.ledger.learn(time, of: peer)
@@ -163,7 +163,7 @@ extension Replication {
 
     /// Sends the time on this node's clock, so that the peer has it before it receives records with times from this
     /// clock.
-    private mutating func tellClock(on index: Int, in turn: inout ReplicationTurn) {
+    private mutating func sendClock(on index: Int, in turn: inout ReplicationTurn) {
         guard lanes[index].version >= WireVersions.clocks,
             lanes[index].acceptsItems(settings)
         else { return }
@@ -175,7 +175,7 @@ extension Replication {
 
     /// Requests the missing messages of a peer's partition, which continues up to `offset`.
     private mutating func noteGap(
-        _ place: MemoryPlace, through offset: UInt64, _ record: Record?, on index: Int, in turn: inout ReplicationTurn
+        _ place: MemoryPartition, through offset: UInt64, _ record: Record?, on index: Int, in turn: inout ReplicationTurn
     ) {
         guard gaps.note(place, through: offset, record, of: lanes[index].run, in: &turn) else { return }
         fetchNext(from: lanes[index].peer, in: &turn)
@@ -226,8 +226,8 @@ extension Replication {
 
 extension Record {
     /// The partition that the record belongs to; nil if it is not of a memory topic.
-    fileprivate var memoryPlace: MemoryPlace? {
+    fileprivate var memoryPlace: MemoryPartition? {
         guard position == 0, let message else { return nil }
-        return MemoryPlace(topic: message.topic, partition: partition(of: message))
+        return MemoryPartition(topic: message.topic, partition: partition(of: message))
     }
 }

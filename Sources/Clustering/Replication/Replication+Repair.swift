@@ -42,12 +42,12 @@ extension Replication {
     /// Requests records from peers, because the log is damaged and may have lost them.
     package mutating func repair(_ runs: [AbsentRun], in turn: inout ReplicationTurn) {
         repairs.add(runs, at: turn.now)
-        settleRepairs(in: &turn)
+        advanceRepairs(in: &turn)
         flush(in: &turn)
     }
 
     /// Passes recovered records to the log, reports finished requests, and sends the next ones.
-    mutating func settleRepairs(in turn: inout ReplicationTurn) {
+    mutating func advanceRepairs(in turn: inout ReplicationTurn) {
         guard !repairs.isEmpty else { return }
         let recovered = repairs.takeRecovered()
         if !recovered.isEmpty { restore(recovered, in: &turn) }
@@ -56,12 +56,12 @@ extension Replication {
             // A node that must join others and has not met any does not know which nodes to ask.
             holders: others.isEmpty && settings.minimumMembers > 1 ? nil : others,
             reachable: others.filter { index(of: $0).map { canRepair(lanes[$0]) } ?? false },
-            patience: settings.repairReportDelay, at: turn.now)
+            timeout: settings.repairReportDelay, at: turn.now)
         for (run, outcome) in outcomes { turn.effects.append(.resolve(run, outcome)) }
         for index in lanes.indices {
             let lane = lanes[index]
             repairs.expire(
-                lane.peer, isReachable: lane.isReachable, patience: settings.repairPatience, at: turn.now)
+                lane.peer, isReachable: lane.isReachable, timeout: settings.repairTimeout, at: turn.now)
             guard canRepair(lane), lane.epoch != nil, lane.acceptsItems(settings),
                 let run = repairs.next(for: lane.peer, at: turn.now)
             else { continue }

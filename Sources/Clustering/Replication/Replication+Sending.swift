@@ -25,7 +25,7 @@ extension Replication {
         resend(index, in: &turn)
         if lanes[index].needsConnection(after: settings.cycleInterval, at: turn.now) { reconnect(index, in: &turn) }
         if lanes[index].epoch != nil { lanes[index].told.announceSubscribers(subscribers.version) }
-        tellHighWatermarks(on: index, ledger: turn.ledger)
+        sendHighWatermarks(on: index, ledger: turn.ledger)
         let isClockDue =
             lanes[index].version >= WireVersions.clocks
             && lanes[index].told.takeClock(after: settings.clockInterval, at: turn.now)
@@ -107,7 +107,7 @@ extension Replication {
         return UInt64(max(0, min(settings.windowBytes, settings.unsyncedBytes - syncedRecords.unsyncedBytes)))
     }
 
-    private mutating func tellHighWatermarks(on index: Int, ledger: any ReplicaLedger) {
+    private mutating func sendHighWatermarks(on index: Int, ledger: any ReplicaLedger) {
         guard lanes[index].isReachable, lanes[index].interest.version > 0, lanes[index].acceptsItems(settings) else {
             return
         }
@@ -118,29 +118,29 @@ extension Replication {
         }
     }
 
-    // MARK: Errands
+    // MARK: Peer messages
 
-    /// Sends an errand to a peer's event loop.
+    /// Sends a peer message to a peer's event loop.
     ///
-    /// Errands arrive in order and exactly once, as long as both processes live and consider each other alive. An
-    /// errand that cannot be sent returns to its sender with `errandLost`. If the peer becomes unreachable, errands
-    /// return according to their ``ErrandRecall``.
-    package mutating func carry(_ parcel: ErrandParcel, in turn: inout ReplicationTurn) {
-        guard let index = index(of: parcel.node), lanes[index].isReachable,
-            lanes[index].version >= parcel.needs,
-            !lanes[index].isSilent || parcel.recall == .never,
-            parcel.bytes.count <= FrameBody.itemLimit(frameLimit: settings.frameLimit) - Self.errandOverhead,
-            lanes[index].errands.append(parcel, limit: settings.errandBytes)
-        else { return turn.effects.append(.errandLost(parcel)) }
+    /// Peer messages arrive in order and exactly once, as long as both processes live and consider each other alive. A
+    /// peer message that cannot be sent returns to its sender with `peerMessageReturned`. If the peer becomes unreachable, peer messages
+    /// return according to their ``ReturnPolicy``.
+    package mutating func route(_ envelope: Envelope, in turn: inout ReplicationTurn) {
+        guard let index = index(of: envelope.node), lanes[index].isReachable,
+            lanes[index].version >= envelope.needs,
+            !lanes[index].isSilent || envelope.returnPolicy == .never,
+            envelope.bytes.count <= FrameBody.itemLimit(frameLimit: settings.frameLimit) - Self.envelopeOverhead,
+            lanes[index].peerMessages.append(envelope, limit: settings.peerMessageBytes)
+        else { return turn.effects.append(.peerMessageReturned(envelope)) }
         flush(in: &turn)
     }
 
-    /// The maximum size of an errand's item, without the errand itself, in bytes.
-    private static let errandOverhead = 21
+    /// The maximum size of a peer message's item, without the peer message itself, in bytes.
+    private static let envelopeOverhead = 21
 
-    /// Returns errands to their senders if the peer has not confirmed them and their ``ErrandRecall`` allows it.
-    mutating func recallErrands(of index: Int, in turn: inout ReplicationTurn) {
-        for parcel in lanes[index].recallErrands() { turn.effects.append(.errandLost(parcel)) }
+    /// Returns peer messages to their senders if the peer has not confirmed them and their ``ReturnPolicy`` allows it.
+    mutating func returnUndeliverable(of index: Int, in turn: inout ReplicationTurn) {
+        for envelope in lanes[index].returnUndeliverable() { turn.effects.append(.peerMessageReturned(envelope)) }
     }
 
     // MARK: Reads for peers

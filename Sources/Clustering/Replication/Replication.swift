@@ -14,7 +14,7 @@ package struct Replication {
     private(set) var tail: RecordTail
     var pulls = RecordPulls()
     var repairs = RepairRequests()
-    var interests = Interests()
+    var interests = InterestAnnouncements()
     var gaps: MemoryGaps
     var presence: PresenceAnnouncements
     var subscribers = SubscriberCounts()
@@ -61,7 +61,7 @@ package struct Replication {
         var lane = Lane(peer: peer, boot: boot, version: version, at: turn.now)
         lane.append(start: syncedRecords.vector, epoch: own.epoch)
         if isMet {
-            recallErrands(of: index, in: &turn)
+            returnUndeliverable(of: index, in: &turn)
             report(presence.drop(peer), in: &turn)
         }
         peersVersion += 1
@@ -99,9 +99,9 @@ package struct Replication {
         peersVersion += 1
         guard let index = index(of: peer) else { return }
         if !isReachable {
-            // Return errands before reporting the presence changes. So event loops get them back before they learn that
+            // Return peer messages before reporting the presence changes. So event loops get them back before they learn that
             // the receivers are gone.
-            recallErrands(of: index, in: &turn)
+            returnUndeliverable(of: index, in: &turn)
             report(presence.drop(peer), in: &turn)
         }
         if isReachable, lanes[index].silence(at: turn.now) >= settings.stallInterval {
@@ -112,7 +112,7 @@ package struct Replication {
         if !isReachable {
             lanes[index].interest.drop()
             subscribers.forget(peer)
-            lanes[index].errands.removeAll()
+            lanes[index].peerMessages.removeAll()
             pulls.end(from: peer)
         }
         confirmAnnouncements(in: &turn)
@@ -202,18 +202,18 @@ package struct Replication {
         let isStalled = syncedRecords.isStalled(for: settings.stallInterval, at: turn.now)
         for index in lanes.indices { advance(index, digest: isStalled ? ~digest : digest, in: &turn) }
         watchLanes(in: &turn)
-        pulls.expire(after: settings.pullPatience, at: turn.now)
+        pulls.expire(after: settings.pullTimeout, at: turn.now)
         pullRecords(in: &turn)
         for node in gaps.nodes {
             let run = index(of: node).flatMap { lanes[$0].isReachable ? lanes[$0].run : nil }
             counters.fetchesGivenUp += UInt64(gaps.advance(node, run: run, in: &turn))
             fetchNext(from: node, in: &turn)
         }
-        settleRepairs(in: &turn)
+        advanceRepairs(in: &turn)
         flush(in: &turn)
     }
 
-    /// Notes which peers answer. If a peer does not, returns its errands to their senders, so that other nodes can do
+    /// Notes which peers answer. If a peer does not, returns its peer messages to their senders, so that other nodes can do
     /// them.
     private mutating func noteSilentLanes(in turn: inout ReplicationTurn) {
         for index in lanes.indices {
@@ -221,7 +221,7 @@ package struct Replication {
             guard lanes[index].isSilent != isSilent else { continue }
             lanes[index].isSilent = isSilent
             peersVersion += 1
-            if isSilent { recallErrands(of: index, in: &turn) }
+            if isSilent { returnUndeliverable(of: index, in: &turn) }
         }
     }
 
@@ -324,12 +324,12 @@ package struct Replication {
 
     /// The clients in a topic on all nodes, unsorted.
     package func members(of topic: TopicName) -> [(node: NodeID, connection: String, entry: PresenceEntry)] {
-        presence.entries(of: PresencePlace(kind: .member, topic: topic))
+        presence.entries(of: PresenceScope(kind: .member, topic: topic))
     }
 
     /// The number of clients in a topic on all nodes.
     package func memberCount(of topic: TopicName) -> Int {
-        presence.count(of: PresencePlace(kind: .member, topic: topic))
+        presence.count(of: PresenceScope(kind: .member, topic: topic))
     }
 
     /// How many presence entries this node holds: those of its own clients, and those of peers' clients.

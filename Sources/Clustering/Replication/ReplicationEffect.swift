@@ -18,10 +18,10 @@ package enum ReplicationEffect: Sendable {
     case interestConfirmed(loop: Int, id: UInt64)
     /// Clients joined, left, changed their state, or started or stopped typing.
     case presence([PresenceShift])
-    /// Pass an errand from a peer to the event loop with this number.
-    case errand(loop: Int, [UInt8], from: NodeID)
-    /// Return an errand to its event loop, because the peer is unreachable or too many errands wait for it.
-    case errandLost(ErrandParcel)
+    /// Pass a peer message from a peer to the event loop with this number.
+    case peerMessage(loop: Int, [UInt8], from: NodeID)
+    /// Return a peer message to its event loop, because the peer is unreachable or too many peer messages wait for it.
+    case peerMessageReturned(Envelope)
     /// Open a new connection to the peer, because the lane has been silent for too long.
     case cycle(NodeID)
     /// A living member has exchanged no frames with this node for a long time. Most likely the bus port of one of the

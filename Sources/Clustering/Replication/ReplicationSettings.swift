@@ -37,7 +37,7 @@ package struct ReplicationSettings: Sendable {
     /// How long all members must report the same digest before no more records of ended runs are expected.
     package var agreementInterval: Duration = .seconds(5)
     /// How long a pull may bring no records before another peer is asked.
-    package var pullPatience: Duration = .seconds(5)
+    package var pullTimeout: Duration = .seconds(5)
     /// The maximum number of a peer's pulls that wait on this node. Further ones are ignored, and the peer asks again.
     package var maximumWaitingPulls = 256
     /// The maximum number of items that wait for room in a lane's window. When it is reached, this node pulls nothing
@@ -50,17 +50,17 @@ package struct ReplicationSettings: Sendable {
     /// How many bytes of records may wait to be synced on this node before peers get no credit.
     package var unsyncedBytes = 64 * 1_024 * 1_024
     /// How long missing messages of a memory topic are requested before they are reported as lost.
-    package var fetchPatience: Duration = .seconds(10)
+    package var fetchTimeout: Duration = .seconds(10)
     /// The maximum number of one node's partitions with missing messages. Gaps in further ones are reported as lost.
     package var maximumMemoryGaps = 16_384
-    /// How many bytes of errands may wait for room in a lane's window. Further errands return to their senders.
-    package var errandBytes = 16 * 1_024 * 1_024
+    /// How many bytes of peer messages may wait for room in a lane's window. Further peer messages return to their senders.
+    package var peerMessageBytes = 16 * 1_024 * 1_024
     /// How many bytes of one node's memory-topic records may wait for earlier ones. Further records are fetched again
     /// later.
     package var earlyBytes = 1_024 * 1_024
 
     /// How long a peer may take to send records that this node has lost, before another peer is asked.
-    package var repairPatience: Duration = .seconds(5)
+    package var repairTimeout: Duration = .seconds(5)
     /// How long to wait for unreachable peers before readers are told that records are lost.
     package var repairReportDelay: Duration = .seconds(10)
     /// How long to wait before damaged records are read from the log again.

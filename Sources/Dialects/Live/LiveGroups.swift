@@ -5,7 +5,7 @@ import Model
 /// Reads and writes the messages of queue groups.
 enum LiveGroups {
     /// Parses `group`, `ack` and `ackTimeout` of a subscription. Returns `nil` if there is no group.
-    static func membership(_ attributes: LiveAttributes) throws(Refusal) -> Command.GroupWish? {
+    static func membership(_ attributes: LiveAttributes) throws(Refusal) -> Command.GroupOptions? {
         let acknowledges = try attributes.bool("ack")
         let timeout = try attributes.integer("ackTimeout", in: 100...600_000)
         guard let name = try attributes.string("group") else {
@@ -17,8 +17,8 @@ enum LiveGroups {
         guard acknowledges || timeout == nil else {
             throw .invalidMessage("\"ackTimeout\" needs \"ack\": true")
         }
-        var membership = Command.GroupWish(name: name, acknowledges: acknowledges)
-        if let timeout { membership.patience = .milliseconds(timeout) }
+        var membership = Command.GroupOptions(name: name, acknowledges: acknowledges)
+        if let timeout { membership.timeout = .milliseconds(timeout) }
         return membership
     }
 
@@ -33,7 +33,7 @@ enum LiveGroups {
     }
 
     /// Encodes an event with `group`. If the member must acknowledge it, it also has `attempt` and `ackId`.
-    static func text(_ work: WorkNotice, _ variant: LiveConversation.Variant) -> [UInt8] {
+    static func text(_ work: DeliveryNotice, _ variant: LiveConversation.Variant) -> [UInt8] {
         guard let message = work.item.record.message else {
             preconditionFailure("only messages are delivered to groups")
         }

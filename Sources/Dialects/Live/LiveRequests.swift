@@ -12,7 +12,7 @@ enum LiveRequests {
         let timeout = try attributes.integer("timeout", in: 1...300_000)
         return try attributes.topics().map { topic in
             var ask = Command.Ask(topic: topic, payload: Array(message.bytes))
-            if let timeout { ask.patience = .milliseconds(timeout) }
+            if let timeout { ask.timeout = .milliseconds(timeout) }
             return .request(ask)
         }
     }

@@ -25,7 +25,7 @@ enum LiveStatus {
         writer.endObject()
     }
 
-    static func write(_ view: ClusterView, to writer: inout JSONWriter) {
+    static func write(_ view: ClusterSummary, to writer: inout JSONWriter) {
         for (key, value): (StaticString, String) in [
             ("name", view.cluster), ("seenBy", view.node), ("digest", view.digest),
         ] {

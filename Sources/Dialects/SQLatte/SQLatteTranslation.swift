@@ -26,7 +26,7 @@ enum SQLatteTranslation {
             writer.string(schema)
         }
         writer.endObject()
-        return .request(Command.Ask(topic: topic, payload: writer.bytes, patience: timeout))
+        return .request(Command.Ask(topic: topic, payload: writer.bytes, timeout: timeout))
     }
 
     /// Returns the SQL in a translator's reply.

@@ -9,7 +9,7 @@ struct Checkpoint: Sendable {
     var forgotten: [NodeID: Epoch] = [:]
     var lastTimes: [Origin: HybridTime] = [:]
     var lastSequence: UInt64 = 0
-    var durable = LogPlace.start
+    var durable = LogLocation.start
 
     /// The last known offset of one partition.
     struct Head: Sendable {
@@ -67,7 +67,7 @@ struct Checkpoint: Sendable {
         var reader = ByteReader(content)
         var checkpoint = Checkpoint()
         checkpoint.lastSequence = try reader.ordinal()
-        checkpoint.durable = LogPlace(segment: try reader.u64(), length: try reader.count(upTo: 1 << 40))
+        checkpoint.durable = LogLocation(segment: try reader.u64(), length: try reader.count(upTo: 1 << 40))
         checkpoint.registry = try Registry.decode(
             from: &reader, withDepartures: found > 1, withSchedules: found > 2, withPurges: found > 3)
         checkpoint.vector = try VersionVector.decode(from: &reader)

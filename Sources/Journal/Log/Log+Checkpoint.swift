@@ -15,7 +15,7 @@ extension Log {
     ///
     /// - Parameter durable: the place in the log up to which everything is synced by the time the checkpoint is
     ///   written.
-    func checkpoint(durable: LogPlace) -> Checkpoint {
+    func checkpoint(durable: LogLocation) -> Checkpoint {
         var checkpoint = Checkpoint()
         checkpoint.registry = registry
         checkpoint.vector = vector

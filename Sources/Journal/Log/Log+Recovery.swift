@@ -22,7 +22,7 @@ struct Recovery {
     var log: Log
     var recovered = Recovered()
     /// The furthest place that the checkpoint or a valid batch header reports as durable.
-    var durable = LogPlace.start
+    var durable = LogLocation.start
     /// The last local sequence before the most recent damage; nil if no damage was found.
     var holeAfter: UInt64?
     /// The local sequence of the last record that was read from a segment.
@@ -167,7 +167,7 @@ struct Recovery {
     private mutating func makeDurable() throws(LogError) {
         try storage { storage throws(StorageError) in
             for segment in log.segments.all
-            where LogPlace(segment: segment.firstSequence, length: segment.size) >= durable {
+            where LogLocation(segment: segment.firstSequence, length: segment.size) >= durable {
                 try storage.sync(segment.name)
             }
             try storage.syncDirectory()

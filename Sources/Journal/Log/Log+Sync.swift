@@ -4,7 +4,7 @@ import Model
 package struct SyncTicket: Sendable {
     let files: [String]
     let directory: Bool
-    let place: LogPlace
+    let place: LogLocation
     /// After the sync, every record up to this local sequence is durable.
     package let through: UInt64
 
@@ -30,7 +30,7 @@ extension Log {
 
     /// A ticket that covers everything appended so far.
     func syncTicket() -> SyncTicket {
-        let unsynced = segments.all.filter { LogPlace(segment: $0.firstSequence, length: $0.size) > durable }
+        let unsynced = segments.all.filter { LogLocation(segment: $0.firstSequence, length: $0.size) > durable }
         return SyncTicket(
             files: unsynced.map(\.name), directory: syncProgress.isDirectoryDirty, place: segments.end,
             through: appendedThrough)

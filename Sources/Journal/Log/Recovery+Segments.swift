@@ -61,7 +61,7 @@ extension Recovery {
     }
 
     /// Marks the end of the last segment as damaged if the next segment's header says that it was longer.
-    private mutating func markTruncated(before place: LogPlace) {
+    private mutating func markTruncated(before place: LogLocation) {
         guard let last = log.segments.active, last.firstSequence == place.segment,
             !last.isRewritten, last.size < place.length, isDurable(place.segment, place.length - 1)
         else { return }
@@ -70,7 +70,7 @@ extension Recovery {
     }
 
     private func isDurable(_ firstSequence: UInt64, _ position: Int) -> Bool {
-        LogPlace(segment: firstSequence, length: position) < durable
+        LogLocation(segment: firstSequence, length: position) < durable
     }
 
     private mutating func index(_ bytes: [UInt8]) -> Bool {

@@ -17,7 +17,7 @@ package struct Segments: Sendable {
     var activeNumber: UInt32 { order[order.count - 1] }
 
     /// The end of the active segment.
-    package var end: LogPlace { active.map { LogPlace(segment: $0.firstSequence, length: $0.size) } ?? .start }
+    package var end: LogLocation { active.map { LogLocation(segment: $0.firstSequence, length: $0.size) } ?? .start }
 
     /// All segments, from the oldest to the newest.
     package var all: [Segment] { order.map { self[$0] } }

@@ -3,7 +3,7 @@ package struct SyncProgress: Sendable {
     /// Every record up to this local sequence survives a power failure.
     package private(set) var through: UInt64 = 0
     /// The place in the files up to which everything is durable.
-    package private(set) var place = LogPlace.start
+    package private(set) var place = LogLocation.start
     /// The error of a failed sync. Once it is set, the log accepts no more appends.
     package private(set) var failure: StorageError?
     /// Whether another thread performs a sync.
@@ -23,7 +23,7 @@ package struct SyncProgress: Sendable {
     package mutating func markDirectoryIncluded() { isDirectoryDirty = false }
 
     /// Marks everything up to a place and a local sequence as durable.
-    package mutating func advance(to place: LogPlace, through sequence: UInt64) {
+    package mutating func advance(to place: LogLocation, through sequence: UInt64) {
         self.place = max(self.place, place)
         through = max(through, sequence)
     }

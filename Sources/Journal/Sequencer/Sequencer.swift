@@ -2,7 +2,7 @@ import Model
 
 /// Assigns position, offset, time and local sequence to every record of this node.
 ///
-/// The sequencer is a plain value, protected by the only lock on the data path. It appends each record to a batch.
+/// The sequencer is a plain value, and its owner protects it with a lock. It appends each record to a batch.
 /// Under the same lock, the caller passes the batch to all event loops, the log thread and the control plane, so that
 /// all see the same order.
 package struct Sequencer: Sendable {
@@ -62,7 +62,7 @@ package struct Sequencer: Sendable {
     }
 
     /// The last offset of a memory topic's partition; nil if the topic is not in memory or has another generation.
-    package func memoryHead(of name: TopicName, _ partition: Partition) -> UInt64? {
+    package func highWatermark(of name: TopicName, _ partition: Partition) -> UInt64? {
         guard let topic = registry.topic(name), topic.durability == .memory, topic.generation == partition.generation
         else { return nil }
         return heads[TopicGeneration(name: name, generation: topic.generation)]?[partition] ?? 0

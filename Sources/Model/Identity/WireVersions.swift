@@ -4,7 +4,7 @@
 ///
 /// - Version 2: nodes request missing messages of memory topics.
 /// - Version 3: presence; removal of members.
-/// - Version 4: errands between event loops; responders; table rows; schedules; requests for records that a log has
+/// - Version 4: peer messages between event loops; responders; table rows; schedules; requests for records that a log has
 ///   lost.
 /// - Version 5: nodes report their clocks; the deletion of a row contains its last value.
 /// - Version 6: one cursor entry can cover several runs of a node.
@@ -21,8 +21,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let presence: UInt8 = 3
     /// The first version in which a registry can contain removed members.
     package static let departures: UInt8 = 3
-    /// The first version in which event loops of different nodes exchange errands.
-    package static let errands: UInt8 = 4
+    /// The first version in which event loops of different nodes exchange peer messages.
+    package static let peerMessages: UInt8 = 4
     /// The first version with table rows.
     package static let rows: UInt8 = 4
     /// The first version in which nodes request records that their logs have lost.

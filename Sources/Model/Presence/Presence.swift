@@ -1,11 +1,11 @@
 /// Identifies one presence entry: a connection, a topic, and what the connection announced there.
 package struct PresenceKey: Hashable, Comparable, Sendable {
-    package let place: PresencePlace
+    package let place: PresenceScope
     /// The connection's session id, unique in the cluster.
     package let connection: String
 
-    package init(_ kind: PresencePlace.Kind, in topic: TopicName, connection: String) {
-        place = PresencePlace(kind: kind, topic: topic)
+    package init(_ kind: PresenceScope.Kind, in topic: TopicName, connection: String) {
+        place = PresenceScope(kind: kind, topic: topic)
         self.connection = connection
     }
 
@@ -15,7 +15,7 @@ package struct PresenceKey: Hashable, Comparable, Sendable {
 }
 
 /// A topic and a kind of presence in it.
-package struct PresencePlace: Hashable, Comparable, Sendable {
+package struct PresenceScope: Hashable, Comparable, Sendable {
     package let kind: Kind
     package let topic: TopicName
 
@@ -28,10 +28,10 @@ package struct PresencePlace: Hashable, Comparable, Sendable {
         /// The connection answers requests in the topic. Only nodes use the entry's state.
         case responder = 2
         /// The connection is a member of one of the topic's queue groups. Only nodes use the entry's state.
-        case worker = 3
+        case groupMember = 3
 
         /// The lowest protocol version that supports this kind.
-        package var needs: UInt8 { rawValue >= Self.responder.rawValue ? WireVersions.errands : WireVersions.presence }
+        package var needs: UInt8 { rawValue >= Self.responder.rawValue ? WireVersions.peerMessages : WireVersions.presence }
     }
 
     package init(kind: Kind, topic: TopicName) {
@@ -39,7 +39,7 @@ package struct PresencePlace: Hashable, Comparable, Sendable {
         self.topic = topic
     }
 
-    package static func < (left: PresencePlace, right: PresencePlace) -> Bool {
+    package static func < (left: PresenceScope, right: PresenceScope) -> Bool {
         (left.topic, left.kind.rawValue) < (right.topic, right.kind.rawValue)
     }
 }

@@ -97,7 +97,7 @@ package final class DirectoryStorage: Storage {
         return bytes
     }
 
-    package func readAfresh(_ name: String, at position: Int, count: Int) throws(StorageError) -> [UInt8] {
+    package func readUncached(_ name: String, at position: Int, count: Int) throws(StorageError) -> [UInt8] {
         let file = try file(name)
         // Drop the range from the page cache, so that the read comes from the disk. This is only advice: the kernel
         // keeps pages that are dirty or in use, and the read then comes from memory.

@@ -36,7 +36,7 @@ extension LogLoop {
     mutating func writeRepairs() {
         guard !hasFailed else { return }
         do {
-            while let mended = try log.writeRepairs() { notify(.mended(mended)) }
+            while let repaired = try log.writeRepairs() { notify(.repaired(repaired)) }
         } catch {
             if let failure = log.failure { fail(failure) } else { notify(.maintenanceFailed(error)) }
         }

@@ -176,7 +176,7 @@ struct LogLoop: ~Copyable {
             // The owner may not have been ready for notices when the log was opened, so repeat this one.
             if isStalled { notify(.stalled(stallCause)) }
             beginRepairs()
-        case .mend(let records): log.mend(records)
+        case .repair(let records): log.repair(records)
         case .resolve(let run, let outcome):
             log.resolve(run, outcome)
             writeRepairs()

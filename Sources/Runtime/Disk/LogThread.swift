@@ -27,7 +27,7 @@ package final class LogThread: Sendable {
         /// Parts of the log are damaged. The lost records must be requested from peers.
         case damaged(FoundDamage)
         /// Records from peers were written back to a damaged segment.
-        case mended(RepairSummary)
+        case repaired(RepairSummary)
         /// Counters of damage and repairs. `pending` is the number of damaged ranges that may still be repaired.
         case repairs(RepairCounters, pending: Int)
     }
@@ -188,7 +188,7 @@ package final class LogThread: Sendable {
     package func beginRepairs() { mailbox.put(.beginRepairs) }
 
     /// Adds records that a peer returned for a damaged range.
-    package func mend(_ records: [Record]) { mailbox.put(.mend(records)) }
+    package func repair(_ records: [Record]) { mailbox.put(.repair(records)) }
 
     /// Records the result of asking peers for a damaged range, and writes back the records that have arrived.
     package func resolve(_ run: AbsentRun, _ outcome: RepairOutcome) { mailbox.put(.resolve(run, outcome)) }
@@ -217,7 +217,7 @@ enum LogCommand: Sendable {
     case beginBackup(@Sendable (Result<BackupListing, StorageError>) -> Void)
     case endBackup(@Sendable () -> Void)
     case beginRepairs
-    case mend([Record])
+    case repair([Record])
     case resolve(AbsentRun, RepairOutcome)
     case synced(SyncTicket, StorageError?)
     case compacted(CompactionOutcome)

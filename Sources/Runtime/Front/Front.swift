@@ -69,7 +69,7 @@ package struct Front: Sendable {
         conversation.graphQL = settings.graphQL
         let shared = FrontShared(
             conversation: conversation,
-            http: serving.takeover(), admission: Admission(settings: settings))
+            http: serving.takeover(), admission: AdmissionControl(settings: settings))
         return Front(
             ports: ports, group: group, settings: settings, shared: shared, byLoop: byLoop, authentication: inUse,
             security: InUse(nil), gate: gate)

@@ -10,7 +10,7 @@ struct FrontShared: Sendable {
     /// Information about the node for each new conversation.
     let conversation: ConversationContext
     let http: HTTPTakeover
-    let admission: Admission
+    let admission: AdmissionControl
 }
 
 /// Accepts connections on one address and distributes them over the loops.

@@ -53,7 +53,7 @@ package struct ConnectionSearch: Sendable {
         case queue, rate, subscriptions
     }
 
-    /// How many connection slots of a loop one request examines. This limits how long the loop is blocked.
+    /// How many connection indexes of a loop one request examines. This limits how long the loop is blocked.
     static let scanLimit = 10_000
 }
 
@@ -89,7 +89,7 @@ extension FrontLoop {
         return page
     }
 
-    /// The clients in a range of slots that match the search.
+    /// The clients in a range of connection indexes that match the search.
     private func clients(_ places: Range<Int>, _ search: ConnectionSearch) -> [ClientConnection] {
         places.compactMap { index in
             guard case .client(let client) = owners[index], client.stage == .open,
@@ -109,7 +109,7 @@ extension FrontLoop {
         }
     }
 
-    /// Disconnects a user's clients in one range of slots. Returns how many, and the index at which to continue.
+    /// Disconnects a user's clients in one range of connection indexes. Returns how many, and the index at which to continue.
     func disconnect(user: String, from first: UInt32) -> (count: Int, next: UInt32?) {
         let end = min(owners.count, Int(first) + ConnectionSearch.scanLimit)
         let found = clients(min(Int(first), end)..<end, ConnectionSearch(user: user)).compactMap(\.connection)

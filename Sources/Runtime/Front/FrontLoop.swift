@@ -282,13 +282,13 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    func deliver(_ errand: Errand) {
-        shard.receive(errand, at: settings.clock(), into: &effects)
+    func deliver(_ peerMessage: PeerMessage) {
+        shard.receive(peerMessage, at: settings.clock(), into: &effects)
         executeEffects()
     }
 
-    func returnUndelivered(_ errand: Errand) {
-        shard.lost(errand, at: settings.clock(), into: &effects)
+    func returnUndelivered(_ peerMessage: PeerMessage) {
+        shard.lost(peerMessage, at: settings.clock(), into: &effects)
         executeEffects()
     }
 

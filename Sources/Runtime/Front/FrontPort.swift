@@ -65,10 +65,10 @@ package struct FrontPort: Sendable {
     package func presenceChanged(_ events: [PresenceEvent]) { run { $0.presenceChanged(events) } }
 
     /// Delivers a message from another event loop, of this node or a peer.
-    package func deliver(_ errand: Errand) { run { $0.deliver(errand) } }
+    package func deliver(_ peerMessage: PeerMessage) { run { $0.deliver(peerMessage) } }
 
     /// Returns a message that this loop sent and that could not be delivered.
-    package func returnUndelivered(_ errand: Errand) { run { $0.returnUndelivered(errand) } }
+    package func returnUndelivered(_ peerMessage: PeerMessage) { run { $0.returnUndelivered(peerMessage) } }
 
     /// Reports which other nodes are alive and reachable.
     package func peersChanged(_ peers: LivingPeers) { run { $0.peersChanged(peers) } }
@@ -116,7 +116,7 @@ package struct FrontPort: Sendable {
     /// Closes a client's connection. Returns its user, or nil if the connection no longer exists.
     func disconnect(_ connection: ConnectionID) async -> String? { await ask { $0.disconnect(connection) } ?? nil }
 
-    /// Closes a user's connections in one range of slots. Returns how many, and the index at which to continue.
+    /// Closes a user's connections in one range of connection indexes. Returns how many, and the index at which to continue.
     func disconnect(user: String, from first: UInt32) async -> (count: Int, next: UInt32?) {
         await ask { $0.disconnect(user: user, from: first) } ?? (0, nil)
     }

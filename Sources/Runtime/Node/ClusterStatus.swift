@@ -62,7 +62,7 @@ package struct ClusterStatus: Sendable, Equatable {
     }
 }
 
-extension ClusterView {
+extension ClusterSummary {
     /// The part of the status that clients can see.
     init(_ status: ClusterStatus) {
         self.init(

@@ -19,7 +19,7 @@ extension Engine: ControlPlaneHost {
         log.ring(read, reply: reply)
     }
 
-    package func restore(_ records: [Record]) { log.mend(records) }
+    package func restore(_ records: [Record]) { log.repair(records) }
 
     package func resolve(_ run: AbsentRun, _ outcome: RepairOutcome) { log.resolve(run, outcome) }
 

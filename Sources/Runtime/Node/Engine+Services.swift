@@ -7,7 +7,7 @@ extension Engine: NodeServices {
     package func register(_ port: FrontPort, loop: Int) -> LoopStart {
         loops.add(port, loop: loop)
         ledger.onMailboxFilled(for: loop) { port.wake() }
-        control.post(.tellPeers)
+        control.post(.reportLivingPeers)
         return ledger.start(loop, of: settings.loops)
     }
 
@@ -60,14 +60,14 @@ extension Engine: NodeServices {
         control.confirmAnnouncements(loop: loop, id: takeInterestID(), confirmed: confirmed)
     }
 
-    package func send(_ errand: Errand, to node: NodeID, loop: Int, from sender: Int) {
+    package func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int) {
         if node == identity.id {
             // Ignore messages for loops that do not exist.
-            loops[loop]?.deliver(errand)
+            loops[loop]?.deliver(peerMessage)
         } else {
-            let parcel = ErrandParcel(
-                to: node, loop: loop, from: sender, recall: errand.recall, needs: errand.needs, errand.encoded)
-            control.post(.errand(parcel))
+            let envelope = Envelope(
+                to: node, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, needs: peerMessage.needs, peerMessage.encoded)
+            control.post(.peerMessage(envelope))
         }
     }
 
@@ -75,12 +75,12 @@ extension Engine: NodeServices {
     /// that sent it.
     package func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?) {
         do throws(FormatError) {
-            let errand = try Errand(bytes)
+            let peerMessage = try PeerMessage(bytes)
             let port = loops[loop]
-            if peer == nil { port?.returnUndelivered(errand) } else { port?.deliver(errand) }
+            if peer == nil { port?.returnUndelivered(peerMessage) } else { port?.deliver(peerMessage) }
         } catch {
             logger.warning(
-                "an errand from a peer could not be parsed",
+                "a peer message from a peer could not be parsed",
                 metadata: ["peer": "\(peer.map { "\($0)" } ?? "")", "error": "\(error)"])
         }
     }
@@ -105,7 +105,7 @@ extension Engine: NodeServices {
                 connections: UInt64(clamping: sum.connections), subscriptions: UInt64(clamping: sum.subscriptions),
                 messagesIn: sum.counters.messagesReceived, messagesOut: sum.shard.delivered,
                 topics: UInt64(clamping: topics))
-            reply(.success(StatusReport(figures: figures, cluster: ClusterView(status))))
+            reply(.success(StatusReport(figures: figures, cluster: ClusterSummary(status))))
         }
     }
 
@@ -197,8 +197,8 @@ extension Engine: NodeServices {
                 "roost_log_damaged_parts_total", .counter, help: "Damaged parts of segments that were found.",
                 counted.partsFound),
             Metric(
-                "roost_log_records_mended_total", .counter, help: "Damaged records repaired with copies from peers.",
-                counted.recordsMended),
+                "roost_log_records_repaired_total", .counter, help: "Damaged records repaired with copies from peers.",
+                counted.recordsRepaired),
             Metric(
                 "roost_log_stretches_missing", .gauge,
                 help: "Damaged ranges that are not repaired, and for which some members have not been asked yet.",

@@ -68,10 +68,10 @@ final class LogMonitor: Sendable {
                     metadata: ["place": "\(hole)"])
             }
             control?.post(.damaged(found.wanted))
-        case .mended(let mended):
+        case .repaired(let repaired):
             logger.notice(
                 "repaired a damaged segment with records from peers",
-                metadata: ["file": "\(mended.file)", "records": "\(mended.records)"])
+                metadata: ["file": "\(repaired.file)", "records": "\(repaired.records)"])
         case .repairs(let counters, let pending): state.withLock { $0.repairs = (counters, pending) }
         case .maintenanceFailed(let error):
             logger.warning("log maintenance failed", metadata: ["error": "\(error)"])

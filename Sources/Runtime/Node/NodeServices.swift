@@ -40,7 +40,7 @@ package protocol NodeServices: Sendable {
 
     /// Sends a message to an event loop of this node or a peer. It arrives at ``FrontPort/deliver(_:)``. If it cannot
     /// be sent, the sender gets it back through ``FrontPort/returnUndelivered(_:)``.
-    func send(_ errand: Errand, to node: NodeID, loop: Int, from sender: Int)
+    func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int)
 
     /// Lists who is present in a topic on all nodes. Returns only the number if there are more than `limit`. Includes
     /// everything announced before this call.
@@ -126,13 +126,13 @@ package struct NodeIdentity: Sendable, Equatable {
 /// `deliveredThrough`.
 package struct LoopStart {
     package let ledger: any Ledger
-    package let place: ShardPlace
+    package let place: ShardLocation
     package let topics: [TopicDefinition]
     package let heads: [TopicName: Cursor]
     package let deliveredThrough: UInt64
 
     package init(
-        ledger: any Ledger, place: ShardPlace = ShardPlace(), topics: [TopicDefinition] = [],
+        ledger: any Ledger, place: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [],
         heads: [TopicName: Cursor] = [:],
         deliveredThrough: UInt64 = 0
     ) {

@@ -16,7 +16,7 @@ package protocol RecordQueues: Sendable {
     func wakeReaders(defersLog: Bool)
 }
 
-/// The sequencer, behind the only lock of the data path.
+/// The sequencer, behind a lock that all event loops share.
 ///
 /// While the lock is held, each sequenced record is added to the mailbox of every event loop and added to `queues`. So
 /// the loops, the log thread and the control plane see the same order. The lock is held for one batch at a time, and
@@ -122,7 +122,7 @@ package final class SharedLedger: Sendable {
             for topic in topics { heads[topic.name] = state.sequencer.heads(of: topic.name) }
             return LoopStart(
                 ledger: LoopLedger(shared: self, loop: loop),
-                place: ShardPlace(origin: origin, loop: loop, loops: loops), topics: topics, heads: heads,
+                place: ShardLocation(origin: origin, loop: loop, loops: loops), topics: topics, heads: heads,
                 deliveredThrough: state.sequencer.sequence)
         }
     }
@@ -283,8 +283,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
 
     package var registry: Registry { shared.read { $0.registry } }
 
-    package func highWatermark(of place: MemoryPlace) -> UInt64? {
-        shared.read { $0.memoryHead(of: place.topic, place.partition) }
+    package func highWatermark(of place: MemoryPartition) -> UInt64? {
+        shared.read { $0.highWatermark(of: place.topic, place.partition) }
     }
 
     package func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {

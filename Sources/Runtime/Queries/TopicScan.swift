@@ -87,7 +87,7 @@ struct TopicScan {
         case gone
     }
 
-    private mutating func row(at place: MessagePlace) -> Found {
+    private mutating func row(at place: MessageLocation) -> Found {
         let partition = page.partitions[Int(place.partition)]
         guard page.records.isEmpty else {
             guard let message = page.records[index].message else { return .gone }

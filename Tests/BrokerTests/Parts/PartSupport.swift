@@ -40,7 +40,7 @@ extension Words {
         case .reply(let connection, _, let reply): "\(connection.index) \(of(reply))"
         case .notify(let connection, let notice): "\(connection.index) \(of(notice))"
         case .announce(let changes): changes.map { of($0) }.joined(separator: ", ")
-        case .errand(let errand, let node, _): "\(of(errand)) to node \(node.rawValue)"
+        case .peerMessage(let peerMessage, let node, _): "\(of(peerMessage)) to node \(node.rawValue)"
         case .interest(_, let added, let removed):
             (added.map { "add \($0)" } + removed.map { "remove \($0)" }).joined(separator: ", ")
         case .confirmAnnouncements: "confirm announcements"
@@ -62,14 +62,14 @@ extension Words {
         }
     }
 
-    private static func of(_ errand: Errand) -> String {
-        switch errand {
+    private static func of(_ peerMessage: PeerMessage) -> String {
+        switch peerMessage {
         case .request(let request): "request for \(request.session)"
         case .withdrawn(_, _, let session): "withdrawn from \(session)"
         case .work(let work): "work \(work.item.record.message?.offset ?? 0) for \(work.session)"
-        case .workSettled(_, let session): "settled by \(session)"
-        case .workDeclined(_, let session): "declined by \(session)"
-        default: "another errand"
+        case .deliveryAcknowledged(_, let session): "settled by \(session)"
+        case .deliveryDeclined(_, let session): "declined by \(session)"
+        default: "another peer message"
         }
     }
 }

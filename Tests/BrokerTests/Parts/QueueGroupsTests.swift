@@ -5,7 +5,7 @@ import Testing
 @Suite("The queue groups of a loop")
 struct QueueGroupsTests {
     private let key = GroupKey(topic: topic("work"), name: "g", acknowledges: false)
-    private let place = ShardPlace(origin: TestLedger.origin(1))
+    private let place = ShardLocation(origin: TestLedger.origin(1))
 
     /// An event that says that a session on another node joined or left the group.
     private func member(_ session: String, _ what: PresenceEvent.What = .joined) -> PresenceEvent {
@@ -15,7 +15,7 @@ struct QueueGroupsTests {
         state.varint(30_000)
         state.string("g")
         let entry = PresenceEntry(user: "", since: WallTime(milliseconds: 1), state: state.bytes)
-        let key = PresenceKey(.worker, in: key.topic, connection: session)
+        let key = PresenceKey(.groupMember, in: key.topic, connection: session)
         return PresenceEvent(what, key, entry, node: "b", id: NodeID(rawValue: 2), count: 1)
     }
 
@@ -40,9 +40,9 @@ struct QueueGroupsTests {
         for item in ledger.take() { groups.offer(item, item.record.message!, &topics, &turn) }
     }
 
-    private func work(in turn: Turn) -> [WorkErrand] {
+    private func work(in turn: Turn) -> [GroupDelivery] {
         turn.effects.compactMap { effect in
-            guard case .errand(.work(let work), _, _) = effect else { return nil }
+            guard case .peerMessage(.work(let work), _, _) = effect else { return nil }
             return work
         }
     }
@@ -97,7 +97,7 @@ struct QueueGroupsTests {
         var topics = start().1
         let loops = (0..<4).map { loop in
             var groups = QueueGroups(
-                settings: ShardSettings(), place: ShardPlace(origin: place.origin, loop: loop, loops: 4))
+                settings: ShardSettings(), place: ShardLocation(origin: place.origin, loop: loop, loops: 4))
             var turn = Turn()
             groups.memberChanged(member("x"), &topics, &turn)
             return groups.contains(key)
@@ -110,7 +110,7 @@ struct QueueGroupsTests {
 struct GroupMembershipsTests {
     private let key = GroupKey(topic: topic("work"), name: "g", acknowledges: true)
 
-    private func work(_ number: UInt64, from origin: UInt64 = 2) -> WorkErrand {
+    private func work(_ number: UInt64, from origin: UInt64 = 2) -> GroupDelivery {
         let message = Message(
             topic: key.topic, generation: 1, offset: number, event: "e", key: nil, publisher: "", source: "",
             messageID: nil, expiry: nil, payload: Array("1".utf8))
@@ -118,14 +118,14 @@ struct GroupMembershipsTests {
         let record = Record(
             origin: origin, slot: .system, position: number, time: HybridTime(milliseconds: 1), seen: 0,
             body: .message(message))
-        return WorkErrand(
-            id: WorkID(origin: origin, loop: 0, number: number), connection: .number(1), session: "s1", key: key,
+        return GroupDelivery(
+            id: DeliveryID(origin: origin, loop: 0, number: number), connection: .number(1), session: "s1", key: key,
             attempt: 1, item: Sequenced(sequence: 0, record: record))
     }
 
     @Test("accept messages once they are live, and settle those that are acknowledged")
     func acknowledge() {
-        var memberships = GroupMemberships(settings: ShardSettings(), place: ShardPlace())
+        var memberships = GroupMemberships(settings: ShardSettings(), place: ShardLocation())
         var turn = Turn()
         memberships.join(key, ackTimeout: .seconds(30), Participant(1), &turn)
         #expect(!memberships.accepts(work(1)))
@@ -142,12 +142,12 @@ struct GroupMembershipsTests {
 
     @Test("forget what a node has given that is gone")
     func gone() {
-        var memberships = GroupMemberships(settings: ShardSettings(), place: ShardPlace())
+        var memberships = GroupMemberships(settings: ShardSettings(), place: ShardLocation())
         var turn = Turn()
         memberships.join(key, ackTimeout: .seconds(30), Participant(1), &turn)
         memberships.begin(in: key.topic, .number(1), heads: nil)
         let (kept, lost) = (memberships.add(work(1), &turn), memberships.add(work(1, from: 3), &turn))
-        memberships.forgetWork(ofRunsExcept: [TestLedger.origin(2)])
+        memberships.forgetDeliveries(ofRunsExcept: [TestLedger.origin(2)])
         memberships.acknowledge(lost, .named("1"), Participant(1), &turn)
         memberships.acknowledge(kept, .named("2"), Participant(1), &turn)
         #expect(turn.words.last == "1 acknowledged" && turn.words.count == 4)

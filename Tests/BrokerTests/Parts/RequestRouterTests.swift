@@ -19,24 +19,24 @@ struct RequestRouterTests {
     /// An event that says that a session on another node became a responder for the topic, or stopped being one.
     private func responder(_ session: String, _ what: PresenceEvent.What = .joined) -> PresenceEvent {
         let node = NodeID(rawValue: 2)
-        let station = Station(node: node, loop: 0, connection: .number(9), session: session)
-        let entry = PresenceEntry(user: "", since: WallTime(milliseconds: 1), state: station.announcement)
+        let address = ConnectionAddress(node: node, loop: 0, connection: .number(9), session: session)
+        let entry = PresenceEntry(user: "", since: WallTime(milliseconds: 1), state: address.announcement)
         let key = PresenceKey(.responder, in: service, connection: session)
         return PresenceEvent(what, key, entry, node: "b", id: node, count: 1)
     }
 
     private func ask() -> Command.Ask { Command.Ask(topic: service, payload: Array("1".utf8)) }
 
-    private func requests(in turn: Turn) -> [RequestErrand] {
+    private func requests(in turn: Turn) -> [RoutedRequest] {
         turn.effects.compactMap { effect in
-            guard case .errand(.request(let request), _, _) = effect else { return nil }
+            guard case .peerMessage(.request(let request), _, _) = effect else { return nil }
             return request
         }
     }
 
     @Test("fail at once where nobody answers")
     func nobody() {
-        var router = RequestRouter(settings: ShardSettings(), place: ShardPlace())
+        var router = RequestRouter(settings: ShardSettings(), place: ShardLocation())
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         router.ask(ask(), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
@@ -45,7 +45,7 @@ struct RequestRouterTests {
 
     @Test("go to the responder that has fewest, and end with its last reply")
     func replies() {
-        var router = RequestRouter(settings: ShardSettings(), place: ShardPlace())
+        var router = RequestRouter(settings: ShardSettings(), place: ShardLocation())
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         for session in ["x", "y"] { router.responderChanged(responder(session), &sessions, &turn) }
@@ -62,7 +62,7 @@ struct RequestRouterTests {
 
     @Test("go to another responder when one is busy, and fail when one leaves with them")
     func retries() {
-        var router = RequestRouter(settings: ShardSettings(), place: ShardPlace())
+        var router = RequestRouter(settings: ShardSettings(), place: ShardLocation())
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         for session in ["x", "y"] { router.responderChanged(responder(session), &sessions, &turn) }
@@ -76,7 +76,7 @@ struct RequestRouterTests {
 
     @Test("are withdrawn when the requester closes")
     func withdrawal() {
-        var router = RequestRouter(settings: ShardSettings(), place: ShardPlace())
+        var router = RequestRouter(settings: ShardSettings(), place: ShardLocation())
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         router.responderChanged(responder("x"), &sessions, &turn)
@@ -86,18 +86,18 @@ struct RequestRouterTests {
     }
 
     @Test("are not shown to a responder whose subscription is not live")
-    func posts() {
-        var router = RequestRouter(settings: ShardSettings(), place: ShardPlace())
+    func registrations() {
+        var router = RequestRouter(settings: ShardSettings(), place: ShardLocation())
         let (sessions, _) = sessions(1)
         var turn = Turn()
         let id = RequestID(origin: TestLedger.origin(2), loop: 0, number: 7)
-        let request = RequestErrand(
-            id: id, connection: .number(1), session: "s1", topic: service, user: "bob", patience: .seconds(1),
+        let request = RoutedRequest(
+            id: id, connection: .number(1), session: "s1", topic: service, user: "bob", timeout: .seconds(1),
             payload: Array("1".utf8))
-        router.takePost(service, Participant(1), &turn)
+        router.registerResponder(service, Participant(1), &turn)
         router.show(request, sessions, &turn)
-        #expect(turn.words == ["set responder service s1", "another errand to node 2"])
-        router.beginPost(service, Participant(1), &turn)
+        #expect(turn.words == ["set responder service s1", "another peer message to node 2"])
+        router.activateResponder(service, Participant(1), &turn)
         router.show(request, sessions, &turn)
         #expect(turn.words.dropFirst(2) == ["1 request service 1 by bob"] && router.announcedCount == 1)
     }

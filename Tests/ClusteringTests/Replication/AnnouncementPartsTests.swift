@@ -15,7 +15,7 @@ struct InterestsTests {
 
     @Test("tell peers only the first subscriber of a filter and the last one")
     func difference() throws {
-        var interests = Interests()
+        var interests = InterestAnnouncements()
         let came = interests.apply([try change(1, added: ["a", "b"]), try change(2, added: ["a"])])
         let first = try #require(came)
         #expect(first.added.map(\.text).sorted() == ["a", "b"] && first.removed.isEmpty)
@@ -29,7 +29,7 @@ struct InterestsTests {
 
     @Test("confirm each change once, when every peer has its version")
     func confirmed() throws {
-        var interests = Interests()
+        var interests = InterestAnnouncements()
         _ = interests.apply([try change(1, added: ["a"])])
         let version = interests.version
         _ = interests.apply([try change(2, added: ["b"])])
@@ -40,7 +40,7 @@ struct InterestsTests {
 
     @Test("know whether a peer has forwarded a topic since its first subscriber")
     func forwarded() throws {
-        var interests = Interests()
+        var interests = InterestAnnouncements()
         _ = interests.apply([try change(1, added: ["a"])])
         interests.confirmed(interests.version, by: peer)
         _ = interests.apply([try change(2, added: ["b"])])
@@ -120,7 +120,7 @@ struct PresenceAnnouncementsTests {
         _ = left.announce([.remove(PresenceKey(.member, in: topic, connection: "a"))])
         #expect(tell(&right, left, of: first).map(\.what) == [.left])
         #expect(right.version(of: first) == left.version)
-        let place = PresencePlace(kind: .member, topic: topic)
+        let place = PresenceScope(kind: .member, topic: topic)
         #expect(right.entries(of: place).map(\.connection).sorted() == ["b", "z"] && right.count(of: place) == 2)
         #expect(right.drop(first).map(\.count) == [1] && right.version(of: first) == 0)
         #expect(right.counts == (own: 1, peers: 0))
@@ -148,13 +148,13 @@ struct PresenceAnnouncementsTests {
 @Suite("Gaps in memory topics")
 struct MemoryGapsTests {
     private let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 100))
-    private let place: MemoryPlace
+    private let place: MemoryPartition
     /// The ledger of a node that has the topic but none of its messages.
     private let ledger = BenchLedger(node: 2)
 
     init() throws {
         let topic = try TopicName("cursors")
-        place = MemoryPlace(topic: topic, partition: Partition(origin: origin, generation: 1))
+        place = MemoryPartition(topic: topic, partition: Partition(origin: origin, generation: 1))
         _ = ledger.sequencer.create(
             topic, kind: .stream, durability: .memory, owner: "", groups: [], settings: TopicSettings(),
             at: ledger.wall, into: &ledger.batch)
@@ -201,7 +201,7 @@ struct MemoryGapsTests {
         var turn = ReplicationTurn(at: .zero, ledger: ledger)
         _ = gaps.note(place, through: 3, message(3), of: origin, in: &turn)
         _ = gaps.nextFetch(from: origin.node, in: &turn)
-        turn = ReplicationTurn(at: .zero + (settings.fetchPatience - .milliseconds(1)), ledger: ledger)
+        turn = ReplicationTurn(at: .zero + (settings.fetchTimeout - .milliseconds(1)), ledger: ledger)
         #expect(gaps.advance(origin.node, run: origin, in: &turn) == 0 && ledger.highWatermark(of: place) == 0)
         #expect(gaps.advance(origin.node, run: nil, in: &turn) == 1 && ledger.highWatermark(of: place) == 3)
         #expect(gaps.nodes.isEmpty)

@@ -14,7 +14,7 @@ struct FrameSizeTests {
         }
     }
 
-    private func presences(_ topics: [TopicName], _ kind: PresencePlace.Kind) -> [PresenceChange] {
+    private func presences(_ topics: [TopicName], _ kind: PresenceScope.Kind) -> [PresenceChange] {
         topics.map {
             .set(
                 PresenceKey(kind, in: $0, connection: String(repeating: "c", count: 64)),
@@ -68,7 +68,7 @@ struct FrameSizeTests {
         createMemoryTopics(kept, on: &bench.left)
         bench.settle()
         let wildcards = try subscribed.map { try TopicFilter($0.text.dropLast(2) + "/+") }
-        let changes = [PresencePlace.Kind.member, .responder, .typing].flatMap { presences(there, $0) }
+        let changes = [PresenceScope.Kind.member, .responder, .typing].flatMap { presences(there, $0) }
         bench.right.act {
             let wanted = kept.map { TopicFilter($0) }
             $0.interested([InterestChange(loop: 0, id: 7, added: wanted, removed: [])], in: &$1)
@@ -94,7 +94,7 @@ struct FrameSizeTests {
             bench.left.write { sequencer, wall, batch in _ = sequencer.publish(draft(topic), at: wall, into: &batch) }
             bench.settle()
             let partition = Partition(origin: bench.left.ledger.origin, generation: 1)
-            #expect(bench.right.ledger.highWatermark(of: MemoryPlace(topic: topic, partition: partition)) == 2)
+            #expect(bench.right.ledger.highWatermark(of: MemoryPartition(topic: topic, partition: partition)) == 2)
         }
     }
 

@@ -30,7 +30,7 @@ final class BenchLedger: ReplicaLedger {
 
     func learn(_ clock: WallTime, of peer: NodeID) { sequencer.learn(clock, of: peer, at: wall) }
 
-    func highWatermark(of place: MemoryPlace) -> UInt64? { sequencer.memoryHead(of: place.topic, place.partition) }
+    func highWatermark(of place: MemoryPartition) -> UInt64? { sequencer.highWatermark(of: place.topic, place.partition) }
 
     func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
         let filters = FilterTree(filters)
@@ -54,9 +54,9 @@ struct LaneEnd {
     var reads: [(ReadPurpose, JournalRead)] = []
     var replicatedThrough: UInt64 = 0
     var shifts: [PresenceShift] = []
-    /// The errands that have arrived for this node's event loops.
-    var errands: [String] = []
-    var lost: [ErrandParcel] = []
+    /// The peer messages that have arrived for this node's event loops.
+    var peerMessages: [String] = []
+    var lost: [Envelope] = []
     /// The ids of the announcements that every reachable peer has confirmed.
     var confirmed: [UInt64] = []
     var outdated: [(peer: NodeID, version: UInt8)] = []
@@ -100,8 +100,8 @@ struct LaneEnd {
             case .replicated(let through): replicatedThrough = through
             case .presence(let more): shifts += more
             case .outdated(let peer, let version): outdated.append((peer, version))
-            case .errand(_, let bytes, _): errands.append(String(decoding: bytes, as: UTF8.self))
-            case .errandLost(let parcel): lost.append(parcel)
+            case .peerMessage(_, let bytes, _): peerMessages.append(String(decoding: bytes, as: UTF8.self))
+            case .peerMessageReturned(let envelope): lost.append(envelope)
             case .interestConfirmed(_, let id): confirmed.append(id)
             case .repair(let records): recovered += records
             case .resolve(let run, let outcome): resolved.append((run, outcome))

@@ -2,10 +2,10 @@ import Clustering
 import Model
 import Testing
 
-/// The body of a frame with one errand.
-private func body(_ text: String = "x", _ recall: ErrandRecall = .never) -> FrameBody {
+/// The body of a frame with one peer message.
+private func body(_ text: String = "x", _ returnPolicy: ReturnPolicy = .never) -> FrameBody {
     var body = FrameBody(version: WireVersions.spoken.highest, frameLimit: 1 << 21)
-    body.append(ErrandParcel(to: NodeID(rawValue: 2), loop: 0, from: 0, recall: recall, Array(text.utf8)))
+    body.append(Envelope(to: NodeID(rawValue: 2), loop: 0, from: 0, returnPolicy: returnPolicy, Array(text.utf8)))
     return body
 }
 
@@ -56,15 +56,15 @@ struct SendWindowTests {
         #expect(window.ownDurable == 9)
     }
 
-    @Test("returns the errands that were not received and that their senders want back")
-    func recall() {
+    @Test("returns the peer messages that were not received and that their senders want back")
+    func removeReturnable() {
         var window = SendWindow(at: .zero)
-        for (text, recall) in [("a", .unconfirmed), ("b", .unconfirmed), ("c", .never)] as [(String, ErrandRecall)] {
-            _ = window.append(body(text, recall), ownThrough: 0, presence: 0, at: .zero)
+        for (text, removeReturnable) in [("a", .unconfirmed), ("b", .unconfirmed), ("c", .never)] as [(String, ReturnPolicy)] {
+            _ = window.append(body(text, removeReturnable), ownThrough: 0, presence: 0, at: .zero)
         }
         _ = window.acknowledge(received: 1, durable: 0, at: .zero)
-        #expect(window.recallErrands().map { String(decoding: $0.bytes, as: UTF8.self) } == ["b"])
-        #expect(window.recallErrands().isEmpty && window.unreceivedBytes == body("c").bytes.count)
+        #expect(window.returnUndeliverable().map { String(decoding: $0.bytes, as: UTF8.self) } == ["b"])
+        #expect(window.returnUndeliverable().isEmpty && window.unreceivedBytes == body("c").bytes.count)
     }
 }
 
@@ -141,14 +141,14 @@ struct PeerReadsTests {
 
 @Suite("What a peer was told")
 struct AnnouncementProgressTests {
-    private func takeInterest(_ told: inout AnnouncementProgress, _ interests: Interests) -> [LaneItem] {
+    private func takeInterest(_ told: inout AnnouncementProgress, _ interests: InterestAnnouncements) -> [LaneItem] {
         told.takeItems(for: NodeID(rawValue: 2), vector: VersionVector(), subscribers: [:], interests: interests)
             .filter { if case .interest = $0 { true } else { false } }
     }
 
     @Test("of interest is one change, whatever came and went meanwhile, and everything after the peer dropped it")
     func interest() throws {
-        var (told, interests) = (AnnouncementProgress(), Interests())
+        var (told, interests) = (AnnouncementProgress(), InterestAnnouncements())
         #expect(takeInterest(&told, interests).count == 1)
         for (added, removed) in [(["a"], []), (["b"], ["a"])] as [([String], [String])] {
             let request = InterestChange(

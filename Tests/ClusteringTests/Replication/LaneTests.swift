@@ -386,7 +386,7 @@ struct LaneFrameTests {
         let topic = try TopicName("news")
         var vector = VersionVector()
         vector.advance(origin, Slot(of: topic), to: 7)
-        let place = MemoryPlace(topic: topic, partition: Partition(origin: origin, generation: 1))
+        let place = MemoryPartition(topic: topic, partition: Partition(origin: origin, generation: 1))
         let there = PresenceKey(.member, in: topic, connection: "s1")
         let ann = PresenceEntry(user: "ann", since: WallTime(milliseconds: 5), state: [49])
         return LaneFrame(

@@ -24,8 +24,8 @@ struct MemoryTopicTests {
         return bench
     }
 
-    private func place(_ bench: LaneBench) -> MemoryPlace {
-        MemoryPlace(topic: topic, partition: Partition(origin: bench.left.ledger.origin, generation: 1))
+    private func place(_ bench: LaneBench) -> MemoryPartition {
+        MemoryPartition(topic: topic, partition: Partition(origin: bench.left.ledger.origin, generation: 1))
     }
 
     /// Sends a frame from the left node that contains only a high watermark.
@@ -38,13 +38,13 @@ struct MemoryTopicTests {
     }
 
     @Test("is asked for, and told as lost when no answer came in time")
-    func patience() {
+    func timeout() {
         let settings = ReplicationSettings()
         var bench = bench(settings)
         tell(3, &bench)
         #expect(bench.right.replication.counters.fetches == 1)
         #expect(bench.right.ledger.highWatermark(of: place(bench)) == 0)
-        bench.right.advance(to: .zero + settings.fetchPatience)
+        bench.right.advance(to: .zero + settings.fetchTimeout)
         #expect(bench.right.ledger.highWatermark(of: place(bench)) == 3)
         #expect(bench.right.replication.counters.fetchesGivenUp == 1)
     }
@@ -83,7 +83,7 @@ struct MemoryTopicTests {
         #expect(kept > 5_000 && kept <= settings.earlyBytes)
         #expect(bench.right.ledger.highWatermark(of: place) == 0)
         // When the gap is given up, the messages are reported as lost, and the early records are dropped.
-        bench.right.advance(to: .zero + settings.fetchPatience)
+        bench.right.advance(to: .zero + settings.fetchTimeout)
         #expect(bench.right.replication.earlyBytes(of: bench.left.id) == 0)
         #expect(bench.right.ledger.highWatermark(of: place) == 1_000_000)
     }

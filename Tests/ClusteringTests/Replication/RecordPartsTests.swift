@@ -8,7 +8,7 @@ struct RecordPullsTests {
     private let holder = NodeID(rawValue: 2)
 
     private func finish(_ pulls: inout RecordPulls, by peer: NodeID) -> Bool {
-        pulls.finished(origin, by: peer, pause: .seconds(1), patience: .seconds(5), at: .zero)
+        pulls.finished(origin, by: peer, pause: .seconds(1), timeout: .seconds(5), at: .zero)
     }
 
     @Test("end at once if they brought records, and after a pause if they brought none")

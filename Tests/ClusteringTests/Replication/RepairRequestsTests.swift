@@ -7,7 +7,7 @@ struct RepairRequestsTests {
     private let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 100))
     private let second = NodeID(rawValue: 2)
     private let third = NodeID(rawValue: 3)
-    private let patience = Duration.seconds(10)
+    private let timeout = Duration.seconds(10)
 
     private func run(_ positions: ClosedRange<UInt64>) -> AbsentRun {
         AbsentRun(origin: origin, slot: .system, from: positions.lowerBound, to: positions.upperBound)
@@ -42,7 +42,7 @@ struct RepairRequestsTests {
         requests.add([run(1...3)], at: .zero)
         let holders = [second, third]
         func settle() -> [RepairOutcome] {
-            requests.settle(holders: holders, reachable: holders, patience: patience, at: .zero).map(\.outcome)
+            requests.settle(holders: holders, reachable: holders, timeout: timeout, at: .zero).map(\.outcome)
         }
         for holder in holders {
             #expect(settle().isEmpty)
@@ -57,11 +57,11 @@ struct RepairRequestsTests {
         var requests = RepairRequests()
         requests.add([run(1...3)], at: .zero)
         func outcomes(after time: Duration) -> [RepairOutcome] {
-            requests.settle(holders: [second], reachable: [], patience: patience, at: .zero + time).map(\.outcome)
+            requests.settle(holders: [second], reachable: [], timeout: timeout, at: .zero + time).map(\.outcome)
         }
-        #expect(outcomes(after: patience - .milliseconds(1)).isEmpty)
-        #expect(outcomes(after: patience) == [.unavailable])
-        #expect(outcomes(after: patience * 2).isEmpty && requests.count == 1)
+        #expect(outcomes(after: timeout - .milliseconds(1)).isEmpty)
+        #expect(outcomes(after: timeout) == [.unavailable])
+        #expect(outcomes(after: timeout * 2).isEmpty && requests.count == 1)
     }
 
     @Test("start again with a peer that has a new process, and with another one if a peer is silent")
@@ -72,9 +72,9 @@ struct RepairRequestsTests {
         requests.answered(run(1...3), by: second)
         requests.forget(second)
         #expect(requests.next(for: second, at: .zero) == run(1...3))
-        requests.expire(second, isReachable: true, patience: .seconds(5), at: .zero + .seconds(4))
+        requests.expire(second, isReachable: true, timeout: .seconds(5), at: .zero + .seconds(4))
         #expect(requests.next(for: third, at: .zero + .seconds(4)) == nil)
-        requests.expire(second, isReachable: true, patience: .seconds(5), at: .zero + .seconds(5))
+        requests.expire(second, isReachable: true, timeout: .seconds(5), at: .zero + .seconds(5))
         #expect(requests.next(for: third, at: .zero + .seconds(5)) == run(1...3))
     }
 }

@@ -12,7 +12,7 @@ struct SegmentsTests {
         #expect(segments.active == nil && segments.end == .start)
         segments.append(firstSequence: 1, size: 100)
         segments.append(firstSequence: 7, size: 32)
-        #expect(segments.order == [1, 2] && segments.end == LogPlace(segment: 7, length: 32))
+        #expect(segments.order == [1, 2] && segments.end == LogLocation(segment: 7, length: 32))
         segments.remove(2)
         #expect(segments.active?.firstSequence == 1 && !segments.contains(2))
         segments.append(firstSequence: 9, size: 32)
@@ -130,9 +130,9 @@ struct SyncProgressTests {
     @Test("never decreases when syncs finish in another order")
     func order() {
         var progress = SyncProgress()
-        progress.advance(to: LogPlace(segment: 7, length: 50), through: 9)
-        progress.advance(to: LogPlace(segment: 1, length: 900), through: 6)
-        #expect(progress.place == LogPlace(segment: 7, length: 50) && progress.through == 9)
+        progress.advance(to: LogLocation(segment: 7, length: 50), through: 9)
+        progress.advance(to: LogLocation(segment: 1, length: 900), through: 6)
+        #expect(progress.place == LogLocation(segment: 7, length: 50) && progress.through == 9)
     }
 }
 

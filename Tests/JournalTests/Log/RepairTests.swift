@@ -29,7 +29,7 @@ struct RepairTests {
             var from: UInt64 = 0
             while true {
                 let chunk = try holder.scan(JournalRead(run, from: from, byteLimit: 200))
-                log.mend(chunk.items.compactMap { item in if case .record(let record) = item { record } else { nil } })
+                log.repair(chunk.items.compactMap { item in if case .record(let record) = item { record } else { nil } })
                 if chunk.isAtEnd { break }
                 from = chunk.next
             }
@@ -178,7 +178,7 @@ struct RepairTests {
         half.wanted = found.wanted.filter { $0.origin == .second }
         for run in found.wanted where run.origin != .second { log.resolve(run, .unavailable) }
         try answer(half, from: healthy, to: &log)
-        #expect(log.repairCounters.recordsMended > 0)
+        #expect(log.repairCounters.recordsRepaired > 0)
         #expect(try log.history().messages.count < whole.count)
         var reopened = try Log.open(storage, settings: .small).log
         let rest = try reopened.beginRepairs()

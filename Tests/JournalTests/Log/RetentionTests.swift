@@ -171,7 +171,7 @@ struct RetentionTests {
         #expect(storage.size == size && log.durableThrough == 7)
         let partition = gap(1, 2, .overrun).partition
         func ring(after offset: UInt64, byteLimit: Int) -> [RingChunk.Item] {
-            let place = MemoryPlace(topic: one, partition: partition)
+            let place = MemoryPartition(topic: one, partition: partition)
             return log.ring(RingRead(place: place, after: offset, byteLimit: byteLimit)).items
         }
         let items = ring(after: 1, byteLimit: 1_000).map { item in

@@ -101,7 +101,7 @@ struct StorageContractTests {
             try storage.append([7], to: "b")
             try storage.rename("b", to: "a")
             #expect(try storage.read("held", at: 0, count: 9) == [1, 2])
-            #expect(try storage.readAfresh("a", at: 0, count: 9) == [7])
+            #expect(try storage.readUncached("a", at: 0, count: 9) == [7])
             try storage.remove("a")
             #expect(try storage.read("held", at: 1, count: 9) == [2])
         }

@@ -77,7 +77,7 @@ struct SequencerTests {
     }
 
     @Test("writes its own silent copy of a peer's message if the publisher waits for `replicated`")
-    func ownTwin() throws {
+    func ownDuplicate() throws {
         var (sequencer, batch) = try sequencer()
         let outcome2 = sequencer.admit(message(1, position: 1, id: "a"), at: wall, into: &batch)
         #expect(outcome2 == .taken)
@@ -149,7 +149,7 @@ struct SequencerTests {
         let outcome12 = sequencer.admit(message(4, position: 0), at: wall, into: &batch)
         #expect(outcome12 == .known)
         let early = sequencer.admit(message(6, position: 0), at: wall, into: &batch)
-        #expect(early == .early && sequencer.memoryHead(of: topic, partition) == 4)
+        #expect(early == .early && sequencer.highWatermark(of: topic, partition) == 4)
         let outcome13 = sequencer.admit(message(5, position: 0), at: wall, into: &batch)
         #expect(outcome13 == .taken)
     }

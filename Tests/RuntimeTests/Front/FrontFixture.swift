@@ -179,7 +179,7 @@ final class LoneNode: NodeServices {
 
     func confirmAnnouncements(loop: Int, confirmed: @escaping @Sendable () -> Void) { confirmed() }
 
-    func send(_ errand: Errand, to node: NodeID, loop: Int, from sender: Int) {}
+    func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int) {}
 
     func presence(
         of topic: TopicName, limit: Int, reply: @escaping @Sendable (Result<PresenceList, Refusal>) -> Void
@@ -189,7 +189,7 @@ final class LoneNode: NodeServices {
         let figures = NodeFigures(
             node: identity.name, cpu: 1, memory: 2, connections: 3, subscriptions: 4, messagesIn: 5, messagesOut: 6,
             topics: 7)
-        let view = ClusterView(node: identity.name, cluster: identity.cluster, digest: "7", members: [])
+        let view = ClusterSummary(node: identity.name, cluster: identity.cluster, digest: "7", members: [])
         reply(.success(StatusReport(figures: figures, cluster: view)))
     }
 

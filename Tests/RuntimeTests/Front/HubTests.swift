@@ -38,7 +38,7 @@ struct HubTests {
             let expected = model[list] ?? [:]
             #expect(members(hub, list) == expected, "seed \(seed)")
             #expect(
-                Set(hub.members(of: list).map { Array($0.formsTaken) } ?? []) == Set(expected.values), "seed \(seed)")
+                Set(hub.members(of: list).map { Array($0.formsInUse) } ?? []) == Set(expected.values), "seed \(seed)")
         }
     }
 

@@ -67,7 +67,7 @@ extension World {
     package func cutPair(_ one: Int, _ other: Int, oneWay: Bool = false, _ isCut: Bool = true) {
         network.cut(from: one, to: other, isCut)
         if !oneWay { network.cut(from: other, to: one, isCut) }
-        logEvent(isCut ? "cut pair" : "mends pair", node: one, UInt64(other))
+        logEvent(isCut ? "cut pair" : "repairs pair", node: one, UInt64(other))
     }
 
     /// Splits the nodes at random into two groups. Neither group is empty.

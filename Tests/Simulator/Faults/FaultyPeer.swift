@@ -54,8 +54,8 @@ package struct FaultyPeer {
             ])
     }
 
-    private func place() -> MemoryPlace {
-        MemoryPlace(topic: pick(topics), partition: Partition(origin: origin(), generation: generation()))
+    private func place() -> MemoryPartition {
+        MemoryPartition(topic: pick(topics), partition: Partition(origin: origin(), generation: generation()))
     }
 
     private func run() -> AbsentRun {

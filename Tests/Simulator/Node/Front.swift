@@ -28,9 +28,9 @@ package final class Front {
 
     func peersChanged(_ peers: LivingPeers) { for loop in loops { loop.peersChanged(peers) } }
 
-    func receive(_ errand: Errand, loop: Int) { loops[loop].receive(errand) }
+    func receive(_ peerMessage: PeerMessage, loop: Int) { loops[loop].receive(peerMessage) }
 
-    func lost(_ errand: Errand, loop: Int) { loops[loop].lost(errand) }
+    func lost(_ peerMessage: PeerMessage, loop: Int) { loops[loop].lost(peerMessage) }
 
     /// Accepts a client's connection on one of the event loops.
     ///

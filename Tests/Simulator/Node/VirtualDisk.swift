@@ -68,7 +68,7 @@ package final class VirtualDisk {
     }
 
     /// Adds records that a peer returned.
-    func mend(_ records: [Record]) { log.mend(records) }
+    func repair(_ records: [Record]) { log.repair(records) }
 
     /// Stores the peers' answer for a run of missing records, and writes repairs.
     func resolve(_ run: AbsentRun, _ outcome: RepairOutcome) {

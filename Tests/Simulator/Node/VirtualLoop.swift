@@ -37,7 +37,7 @@ final class VirtualLoop {
         settings.topicsPerTurn = 1
         shard = Shard(
             settings: settings, access: .standard, ledger: ledger,
-            place: ShardPlace(
+            place: ShardLocation(
                 origin: process.identity.origin, loop: index, loops: process.node.settings.loops), topics: topics,
             heads: heads, deliveredThrough: sequencer.sequence)
     }
@@ -84,8 +84,8 @@ final class VirtualLoop {
     var sessionLeaks: [String] {
         func isOver(_ session: ConnectionID) -> Bool { connection(session) == nil && branches[session] == nil }
         return paths(in: shard) { value in
-            if let station = value as? Station {
-                return station.node == process.node.id && station.loop == index && isOver(station.connection)
+            if let address = value as? ConnectionAddress {
+                return address.node == process.node.id && address.loop == index && isOver(address.connection)
             }
             return (value as? ConnectionID).map(isOver)
         }
@@ -133,9 +133,9 @@ final class VirtualLoop {
         afterEffects { $0.shard.peersChanged(peers, at: $0.now, into: &$0.effects) }
     }
 
-    func receive(_ errand: Errand) { afterEffects { $0.shard.receive(errand, at: $0.now, into: &$0.effects) } }
+    func receive(_ peerMessage: PeerMessage) { afterEffects { $0.shard.receive(peerMessage, at: $0.now, into: &$0.effects) } }
 
-    func lost(_ errand: Errand) { afterEffects { $0.shard.lost(errand, at: $0.now, into: &$0.effects) } }
+    func lost(_ peerMessage: PeerMessage) { afterEffects { $0.shard.lost(peerMessage, at: $0.now, into: &$0.effects) } }
 
     func end() {
         for connection in connections { connection?.disconnectClient() }
@@ -259,7 +259,7 @@ final class VirtualLoop {
         case .confirmAnnouncements(let id):
             interests[id.rawValue] = id
             process.post(.confirmAnnouncements(loop: index, id: id.rawValue))
-        case .errand(let errand, let node, let loop): process.send(errand, to: node, loop: loop, from: index)
+        case .peerMessage(let peerMessage, let node, let loop): process.send(peerMessage, to: node, loop: loop, from: index)
         case .presence(let id, let topic, let limit):
             // Like the real control loop, answer after the earlier announcements are processed.
             process.after(.zero) { [weak self] in

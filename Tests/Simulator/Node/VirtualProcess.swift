@@ -98,7 +98,7 @@ package final class VirtualProcess {
         post(.join(node.index == 0 ? [VirtualLinks.hostPort(of: 1)] : [VirtualLinks.hostPort(of: 0)]))
         sayHello()
         front?.start()
-        post(.tellPeers)
+        post(.reportLivingPeers)
     }
 
     /// Ends the process at once. Nothing that was scheduled happens any more.
@@ -115,10 +115,10 @@ package final class VirtualProcess {
         }
     }
 
-    /// Sends an errand to an event loop of any node, encoded as in the real node.
-    func send(_ errand: Errand, to peer: NodeID, loop: Int, from sender: Int) {
-        if peer == node.id { return front?.receive(errand, loop: loop) ?? () }
-        post(.errand(ErrandParcel(to: peer, loop: loop, from: sender, recall: errand.recall, errand.encoded)))
+    /// Sends a peer message to an event loop of any node, encoded as in the real node.
+    func send(_ peerMessage: PeerMessage, to peer: NodeID, loop: Int, from sender: Int) {
+        if peer == node.id { return front?.receive(peerMessage, loop: loop) ?? () }
+        post(.peerMessage(Envelope(to: peer, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, peerMessage.encoded)))
     }
 
     /// Registers filters of an event loop without any client.
@@ -200,7 +200,7 @@ package final class VirtualProcess {
             disk.scan(read) { [weak self] chunk in self?.post(.chunk(chunk, for: purpose)) }
         case .readRing(let peer, let boot, let read):
             disk.ring(read) { [weak self] chunk in self?.post(.ring(chunk, for: peer, boot: boot)) }
-        case .repair(let records): disk.mend(records)
+        case .repair(let records): disk.repair(records)
         case .resolve(let run, let outcome): disk.resolve(run, outcome)
         case .replicated(let sequence):
             replicatedThrough = sequence
@@ -208,17 +208,17 @@ package final class VirtualProcess {
             world.logEvent("replicated", node: node.index, sequence, isShown: false)
             front?.replicated(through: sequence)
         case .interestConfirmed(let loop, let id): front?.interestConfirmed(loop: loop, id: id)
-        case .errand(let loop, let bytes, let peer):
-            guard let errand = try? Errand(bytes) else {
-                precondition(world.hasFaultyPeer, "seed \(world.seed): \(peer) sent an errand that cannot be read")
+        case .peerMessage(let loop, let bytes, let peer):
+            guard let peerMessage = try? PeerMessage(bytes) else {
+                precondition(world.hasFaultyPeer, "seed \(world.seed): \(peer) sent a peer message that cannot be read")
                 return
             }
-            front?.receive(errand, loop: loop)
-        case .errandLost(let parcel):
-            guard let errand = try? Errand(parcel.bytes) else {
-                preconditionFailure("seed \(world.seed): an errand that cannot be read came back")
+            front?.receive(peerMessage, loop: loop)
+        case .peerMessageReturned(let envelope):
+            guard let peerMessage = try? PeerMessage(envelope.bytes) else {
+                preconditionFailure("seed \(world.seed): a peer message that cannot be read came back")
             }
-            front?.lost(errand, loop: parcel.sender)
+            front?.lost(peerMessage, loop: envelope.sender)
         case .presence: preconditionFailure("the control plane tells of presence by itself")
         case .cycle(let peer): world.network.reconnect(from: node.index, to: Self.index(of: peer), at: world.now)
         case .laneDown(let peer): world.logEvent("lane down", node: node.index, peer.rawValue)

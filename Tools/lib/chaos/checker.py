@@ -90,7 +90,7 @@ def _nothing_twice(record, histories):
                 yield Violation(f"{node} gives messages of {topic} that nobody sent: {some(invented)}")
 
 
-def twins_apart(histories):
+def distant_duplicates(histories):
     """The number of duplicates that were not detected because a clock was wrong by more than `FOLD_SECONDS`."""
     messages = next(iter(histories.values())).values()
     return sum(count - 1 for each in messages for count in Counter(message[2] for message in each).values())

@@ -289,7 +289,7 @@ class Run:
         for reader in readers.values():
             reader.close()
         self.kept = sum(len(messages) for messages in histories[self.nodes[0].name].values())
-        self.apart = checker.twins_apart(histories)
+        self.apart = checker.distant_duplicates(histories)
         self._measure(record, monitor)
         for node in self.nodes:
             if node.control["strangers"]:

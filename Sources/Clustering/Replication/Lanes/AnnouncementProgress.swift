@@ -58,7 +58,7 @@ package struct AnnouncementProgress {
     }
 
     /// Queues a change of this node's interest.
-    package mutating func announce(_ change: Interests.Difference) {
+    package mutating func announce(_ change: InterestAnnouncements.Difference) {
         switch owedInterest {
         case .all: break
         case nil: owedInterest = .change(base: change.base, added: change.added, removed: change.removed)
@@ -109,7 +109,7 @@ package struct AnnouncementProgress {
     ///
     /// - Parameter vector: the last synced position of every journal.
     package mutating func takeItems(
-        for peer: NodeID, vector: VersionVector, subscribers: [TopicName: UInt64], interests: Interests
+        for peer: NodeID, vector: VersionVector, subscribers: [TopicName: UInt64], interests: InterestAnnouncements
     ) -> [LaneItem] {
         var items: [LaneItem] = []
         if owesVector { items += LaneItem.vector(vector, to: peer) }

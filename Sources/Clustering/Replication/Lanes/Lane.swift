@@ -13,7 +13,7 @@ struct Lane {
     var inbound = ReceiveWindow()
     /// Items that are sent before records: the start of the session, pulls, and answers to the peer.
     private(set) var control: [LaneItem] = []
-    var errands = ErrandQueue()
+    var peerMessages = EnvelopeQueue()
     var push = RecordPush()
     var reads = PeerReads()
     var told = AnnouncementProgress()
@@ -115,7 +115,7 @@ struct Lane {
         push.isOutdated ? 0 : window.room(bytes: settings.windowBytes, frames: settings.maximumUnsyncedFrames)
     }
 
-    /// Fills the next frame with queued items, then errands, then items that were read for the peer, then own records.
+    /// Fills the next frame with queued items, then peer messages, then items that were read for the peer, then own records.
     mutating func fill(_ body: inout FrameBody, from tail: RecordTail) {
         var taken = 0
         for item in control {
@@ -125,7 +125,7 @@ struct Lane {
             taken += 1
         }
         control.removeFirst(taken)
-        if control.isEmpty { errands.fill(&body) }
+        if control.isEmpty { peerMessages.fill(&body) }
         if push.fill(&body, from: tail, interest: &interest) { window.passedOver(through: push.through) }
     }
 
@@ -151,6 +151,6 @@ struct Lane {
         return header.encode() + body
     }
 
-    /// Removes and returns the unconfirmed errands that may return to their senders, oldest first.
-    mutating func recallErrands() -> [ErrandParcel] { window.recallErrands() + errands.recall() }
+    /// Removes and returns the unconfirmed peer messages that may return to their senders, oldest first.
+    mutating func returnUndeliverable() -> [Envelope] { window.returnUndeliverable() + peerMessages.removeReturnable() }
 }

@@ -17,7 +17,7 @@ package struct PeerReads {
 
     /// A request for messages of a memory topic.
     private struct Fetch {
-        let place: MemoryPlace
+        let place: MemoryPartition
         let after: UInt64
         var isReading = false
     }
@@ -41,7 +41,7 @@ package struct PeerReads {
     }
 
     /// Sets which messages the peer fetches from a ring buffer. Replaces its last request.
-    package mutating func fetch(_ place: MemoryPlace, after offset: UInt64) {
+    package mutating func fetch(_ place: MemoryPartition, after offset: UInt64) {
         fetch = Fetch(place: place, after: offset)
     }
 

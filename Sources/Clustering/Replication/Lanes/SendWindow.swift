@@ -104,14 +104,14 @@ package struct SendWindow {
         return unreceived.prefix(isProbe ? 1 : .max).map { ($0.sequence, $0.body) }
     }
 
-    /// Removes and returns the errands that may return to their senders, from frames that may not have arrived.
-    package mutating func recallErrands() -> [ErrandParcel] {
-        var recalled: [ErrandParcel] = []
-        for index in unreceived.indices where !unreceived[index].recallable.isEmpty {
-            recalled += unreceived[index].recallable.map(\.parcel)
-            unreceivedBytes -= unreceived[index].removeErrands()
+    /// Removes and returns the peer messages that may return to their senders, from frames that may not have arrived.
+    package mutating func returnUndeliverable() -> [Envelope] {
+        var returned: [Envelope] = []
+        for index in unreceived.indices where !unreceived[index].returnable.isEmpty {
+            returned += unreceived[index].returnable.map(\.envelope)
+            unreceivedBytes -= unreceived[index].removeEnvelopes()
         }
-        return recalled
+        return returned
     }
 
     /// Sets which own records the peer has synced, after the peer has reported its positions again. Frames in flight no
@@ -134,30 +134,30 @@ private struct SentFrame {
     private(set) var body: [UInt8]
     /// The version of this node's presence that the peer has after this frame.
     let presence: UInt64
-    /// The errands in the body that can be removed, in order.
-    private(set) var recallable: [SentErrand]
+    /// The peer messages in the body that can be removed, in order.
+    private(set) var returnable: [SentEnvelope]
 
     init(sequence: UInt64, body: FrameBody, presence: UInt64) {
         self.sequence = sequence
         self.body = body.bytes
         self.presence = presence
-        recallable = body.recallable
+        returnable = body.returnable
     }
 
-    /// Removes the errands from the body. If the peer has the frame already, it ignores the repeated frame. Otherwise,
-    /// it never sees these errands.
+    /// Removes the peer messages from the body. If the peer has the frame already, it ignores the repeated frame. Otherwise,
+    /// it never sees these peer messages.
     ///
     /// - Returns: how many bytes shorter the body is.
-    mutating func removeErrands() -> Int {
+    mutating func removeEnvelopes() -> Int {
         let size = body.count
-        for errand in recallable.reversed() { body.removeSubrange(errand.range) }
-        recallable = []
+        for peerMessage in returnable.reversed() { body.removeSubrange(peerMessage.range) }
+        returnable = []
         return size - body.count
     }
 }
 
-/// An errand in a frame, and the range of its item in the frame's body.
-package struct SentErrand {
+/// A peer message in a frame, and the range of its item in the frame's body.
+package struct SentEnvelope {
     package let range: Range<Int>
-    package let parcel: ErrandParcel
+    package let envelope: Envelope
 }

@@ -34,22 +34,22 @@ package struct RecordPulls {
     ///
     /// - Returns: whether the pull has ended.
     package mutating func finished(
-        _ origin: Origin, by holder: NodeID, pause: Duration, patience: Duration, at now: MonotonicTime
+        _ origin: Origin, by holder: NodeID, pause: Duration, timeout: Duration, at now: MonotonicTime
     ) -> Bool {
         guard let pull = pulls[origin], pull.holder == holder else { return false }
         if pull.hasBroughtRecords {
             pulls[origin] = nil
             return true
         }
-        pulls[origin]!.lastRecord = now + pause + (.zero - patience)
+        pulls[origin]!.lastRecord = now + pause + (.zero - timeout)
         return false
     }
 
     /// Ends all pulls from a peer, so that other peers are asked.
     package mutating func end(from holder: NodeID) { pulls = pulls.filter { $0.value.holder != holder } }
 
-    /// Ends the pulls that have brought no records for `patience`.
-    package mutating func expire(after patience: Duration, at now: MonotonicTime) {
-        pulls = pulls.filter { now - $0.value.lastRecord < patience }
+    /// Ends the pulls that have brought no records for `timeout`.
+    package mutating func expire(after timeout: Duration, at now: MonotonicTime) {
+        pulls = pulls.filter { now - $0.value.lastRecord < timeout }
     }
 }

@@ -69,9 +69,9 @@ package struct RepairRequests {
     /// - Parameters:
     ///   - holders: all other nodes that may have records; nil if this node does not know which nodes to ask.
     ///   - reachable: the holders that can answer now.
-    ///   - patience: how long a request waits for unreachable holders before it is reported as unavailable.
+    ///   - timeout: how long a request waits for unreachable holders before it is reported as unavailable.
     package mutating func settle(
-        holders: [NodeID]?, reachable: [NodeID], patience: Duration, at now: MonotonicTime
+        holders: [NodeID]?, reachable: [NodeID], timeout: Duration, at now: MonotonicTime
     ) -> [(run: AbsentRun, outcome: RepairOutcome)] {
         var outcomes: [(run: AbsentRun, outcome: RepairOutcome)] = []
         var open: [RepairRequest] = []
@@ -81,7 +81,7 @@ package struct RepairRequests {
                 outcomes.append((request.run, .settled))
                 continue
             }
-            if !request.isUnavailable, now - request.since >= patience, !request.isOpen(for: reachable) {
+            if !request.isUnavailable, now - request.since >= timeout, !request.isOpen(for: reachable) {
                 request.isUnavailable = true
                 outcomes.append((request.run, .unavailable))
             }
@@ -91,9 +91,9 @@ package struct RepairRequests {
         return outcomes
     }
 
-    /// Ends the request to a peer that is unreachable or has sent nothing for `patience`.
-    package mutating func expire(_ peer: NodeID, isReachable: Bool, patience: Duration, at now: MonotonicTime) {
-        if let last = asked[peer], now - last.at >= patience || !isReachable { asked[peer] = nil }
+    /// Ends the request to a peer that is unreachable or has sent nothing for `timeout`.
+    package mutating func expire(_ peer: NodeID, isReachable: Bool, timeout: Duration, at now: MonotonicTime) {
+        if let last = asked[peer], now - last.at >= timeout || !isReachable { asked[peer] = nil }
     }
 
     /// Returns the next range to request from a peer, and marks it as requested. Returns nil if the peer has not

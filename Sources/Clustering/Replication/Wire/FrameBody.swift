@@ -9,8 +9,8 @@ package struct FrameBody {
     private let itemLimit: Int
     /// The sizes of the refused items, in bytes.
     package private(set) var refused: [Int] = []
-    /// The errands that can be removed until the peer has received the frame.
-    package private(set) var recallable: [SentErrand] = []
+    /// The peer messages that can be removed until the peer has received the frame.
+    package private(set) var returnable: [SentEnvelope] = []
 
     /// - Parameter frameLimit: the largest frame that the bus carries, in bytes.
     package init(version: UInt8, frameLimit: Int) {
@@ -31,12 +31,12 @@ package struct FrameBody {
     /// Whether further items must go into the next frame.
     package var isFull: Bool { writer.bytes.count >= LaneFrame.targetBytes }
 
-    /// Appends an errand. The caller has checked its size.
-    package mutating func append(_ parcel: ErrandParcel) {
+    /// Appends a peer message. The caller has checked its size.
+    package mutating func append(_ envelope: Envelope) {
         let start = writer.bytes.count
-        append(.errand(loop: parcel.loop, parcel.bytes))
-        guard parcel.recall == .unconfirmed else { return }
-        recallable.append(SentErrand(range: start..<writer.bytes.count, parcel: parcel))
+        append(.peerMessage(loop: envelope.loop, envelope.bytes))
+        guard envelope.returnPolicy == .unconfirmed else { return }
+        returnable.append(SentEnvelope(range: start..<writer.bytes.count, envelope: envelope))
     }
 
     /// Appends an item. If it is too large for any frame, adds its size to ``refused`` instead. If it is a record, its

@@ -29,18 +29,18 @@ package enum LaneItem: Sendable {
     /// The last offsets in the sender's memory topics. All messages up to them were sent or are in its ring buffers.
     case highWatermarks([HighWatermark])
     /// Requests the messages after an offset from the receiver's ring buffer.
-    case fetch(MemoryPlace, after: UInt64)
+    case fetch(MemoryPartition, after: UInt64)
     /// Offsets that the sender's ring buffer no longer has.
-    case lost(MemoryPlace, ClosedRange<UInt64>)
+    case lost(MemoryPartition, ClosedRange<UInt64>)
     /// Ends a fetch. If the receiver still lacks messages, it asks again.
-    case fetched(MemoryPlace)
+    case fetched(MemoryPartition)
     /// Presence changes on the sender's node since version `base`. Each change increments the version.
     case presence(base: UInt64, [PresenceChange])
     /// A part of all presence entries of the sender's node. Together, the parts replace what the receiver has.
     case presenceSet(version: UInt64, isFirst: Bool, isLast: Bool, [(key: PresenceKey, entry: PresenceEntry)])
     /// A message from one of the sender's event loops to the receiver's event loop with this number. Only event loops
     /// can decode it.
-    case errand(loop: Int, [UInt8])
+    case peerMessage(loop: Int, [UInt8])
     /// Requests records that the sender had and has lost.
     case repair(AbsentRun)
     /// Ends the answer to a repair request. Everything that the sender has of this range was sent.
@@ -60,7 +60,7 @@ extension LaneItem {
         switch self {
         case .record(let record): record.needs
         case .presence, .presenceSet: WireVersions.presence
-        case .errand: WireVersions.errands
+        case .peerMessage: WireVersions.peerMessages
         case .repair, .repaired: WireVersions.repairs
         case .clock: WireVersions.clocks
         default: WireVersions.spoken.lowest

@@ -77,7 +77,7 @@ extension LaneItem {
             writer.varint(version)
             writer.u8((isFirst ? 1 : 0) | (isLast ? 2 : 0))
             writer.list(entries) { $0.change(.set($1.key, $1.entry)) }
-        case .errand(let loop, let bytes):
+        case .peerMessage(let loop, let bytes):
             writer.u8(18)
             writer.varint(UInt64(loop))
             writer.run(bytes)
@@ -140,7 +140,7 @@ extension LaneItem {
                 version: version, isFirst: flags & 1 != 0, isLast: flags & 2 != 0, try reader.entries())
         case 18:
             let loop = try reader.count(upTo: maximumEntries)
-            return .errand(loop: loop, Array(try reader.run()))
+            return .peerMessage(loop: loop, Array(try reader.run()))
         case 19: return .repair(try reader.absentRun())
         case 20: return .repaired(try reader.absentRun())
         case 22:
@@ -167,7 +167,7 @@ extension ByteWriter {
         varint(run.to)
     }
 
-    fileprivate mutating func place(_ place: MemoryPlace) {
+    fileprivate mutating func place(_ place: MemoryPartition) {
         string(place.topic.text)
         origin(place.partition.origin)
         varint(UInt64(place.partition.generation))
@@ -220,16 +220,16 @@ extension ByteReader {
         return filters
     }
 
-    fileprivate mutating func place() throws(FormatError) -> MemoryPlace {
+    fileprivate mutating func place() throws(FormatError) -> MemoryPartition {
         let topic = try topicName()
         let origin = try origin()
         let generation = try generation()
-        return MemoryPlace(topic: topic, partition: Partition(origin: origin, generation: generation))
+        return MemoryPartition(topic: topic, partition: Partition(origin: origin, generation: generation))
     }
 
     fileprivate mutating func change() throws(FormatError) -> PresenceChange {
         let head = try u8()
-        guard let kind = PresencePlace.Kind(rawValue: head >> 1) else { throw .invalid("presence kind") }
+        guard let kind = PresenceScope.Kind(rawValue: head >> 1) else { throw .invalid("presence kind") }
         let key = PresenceKey(kind, in: try topicName(), connection: try string())
         guard head & 1 == 1 else { return .remove(key) }
         let user = try string()

@@ -18,8 +18,8 @@ enum GraphQLObject: Sendable {
     case message(Sequenced)
     case history(TopicPage)
     case receipt(Receipt, Acknowledgement)
-    case cluster(ClusterView)
-    case member(ClusterView.Member)
+    case cluster(ClusterSummary)
+    case member(ClusterSummary.Member)
     case metrics(NodeFigures)
     case presence(GraphQLPresence)
     case topicMember(PresenceList.Member)
@@ -183,7 +183,7 @@ extension GraphQLObject {
         }
     }
 
-    private static func cluster(_ field: String, _ view: ClusterView) -> GraphQLResolved {
+    private static func cluster(_ field: String, _ view: ClusterSummary) -> GraphQLResolved {
         switch field {
         case "name": .text(view.cluster)
         case "node": .text(view.node)
@@ -193,7 +193,7 @@ extension GraphQLObject {
         }
     }
 
-    private static func member(_ field: String, _ member: ClusterView.Member) -> GraphQLResolved {
+    private static func member(_ field: String, _ member: ClusterSummary.Member) -> GraphQLResolved {
         switch field {
         case "id": .text(member.id)
         case "name": .text(member.name)

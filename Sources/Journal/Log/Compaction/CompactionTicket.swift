@@ -82,9 +82,9 @@ struct SegmentRewriting: Sendable {
     private let segment: Segment
     /// The local sequences of the messages to keep, ascending. Other records are always kept.
     private let live: [UInt64]
-    private let durable: LogPlace
+    private let durable: LogLocation
 
-    init(of segment: Segment, live: [UInt64], durable: LogPlace) {
+    init(of segment: Segment, live: [UInt64], durable: LogLocation) {
         self.segment = segment
         self.live = live
         self.durable = durable

@@ -1,7 +1,7 @@
 import Model
 
 /// A place in the log: the first sequence of a segment, and a byte position in its file.
-package struct LogPlace: Hashable, Comparable, Sendable, CustomStringConvertible {
+package struct LogLocation: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let segment: UInt64
     package let length: Int
 
@@ -11,9 +11,9 @@ package struct LogPlace: Hashable, Comparable, Sendable, CustomStringConvertible
     }
 
     /// The place before every segment.
-    package static let start = LogPlace(segment: 0, length: 0)
+    package static let start = LogLocation(segment: 0, length: 0)
 
-    package static func < (left: LogPlace, right: LogPlace) -> Bool {
+    package static func < (left: LogLocation, right: LogLocation) -> Bool {
         (left.segment, left.length) < (right.segment, right.length)
     }
 
@@ -48,7 +48,7 @@ enum SegmentFormat {
     }
 
     /// The header of a segment that follows one that ends at `previous`.
-    static func header(after previous: LogPlace) -> [UInt8] {
+    static func header(after previous: LogLocation) -> [UInt8] {
         var header = magic
         header.append(integer: UInt32(version))
         header.append(integer: CRC32C.checksum(header))
@@ -60,7 +60,7 @@ enum SegmentFormat {
 
     /// The header of a rewritten segment with this total length.
     static func header(ofLength length: Int) -> [UInt8] {
-        header(after: LogPlace(segment: .max, length: length))
+        header(after: LogLocation(segment: .max, length: length))
     }
 
     private static func checksum(of bytes: [UInt8]) -> [UInt8] {
@@ -71,7 +71,7 @@ enum SegmentFormat {
 
     /// The result of checking a segment's header.
     enum HeaderVerdict: Equatable {
-        case valid(after: LogPlace)
+        case valid(after: LogLocation)
         /// Too short or damaged.
         case damaged
         case unknownVersion(UInt8)
@@ -85,7 +85,7 @@ enum SegmentFormat {
             guard found == UInt32(version) else { return .unknownVersion(UInt8(clamping: found)) }
             guard Array(bytes[28..<32]) == checksum(of: Array(bytes[16..<28])) else { return .damaged }
             return .valid(
-                after: LogPlace(
+                after: LogLocation(
                     segment: raw.integer(at: 16, as: UInt64.self), length: Int(raw.integer(at: 24, as: UInt32.self))))
         }
     }
@@ -95,7 +95,7 @@ enum SegmentFormat {
         let bodyLength: Int
         let count: Int
         let firstSequence: UInt64
-        let durable: LogPlace
+        let durable: LogLocation
 
         var totalLength: Int { SegmentFormat.batchHeaderSize + bodyLength }
     }
@@ -112,7 +112,7 @@ enum SegmentFormat {
             bodyLength: Int(bytes.integer(at: position + 4, as: UInt32.self)),
             count: Int(bytes.integer(at: position + 8, as: UInt32.self)),
             firstSequence: bytes.integer(at: position + 12, as: UInt64.self),
-            durable: LogPlace(
+            durable: LogLocation(
                 segment: bytes.integer(at: position + 20, as: UInt64.self),
                 length: Int(bytes.integer(at: position + 28, as: UInt32.self))))
     }

@@ -38,7 +38,7 @@ struct SegmentLengths: Equatable, Sendable {
 extension Log {
     /// The closed segments that are completely synced, oldest first.
     var closedSegments: [UInt32] {
-        segments.all.dropLast().filter { LogPlace(segment: $0.firstSequence, length: $0.size) <= durable }.map(\.number)
+        segments.all.dropLast().filter { LogLocation(segment: $0.firstSequence, length: $0.size) <= durable }.map(\.number)
     }
 
     /// Writes the lengths of the closed segments, with the new length of `draft`, before that segment is replaced.

@@ -24,7 +24,7 @@ package protocol Storage: AnyObject, Sendable {
     func read(_ name: String, at position: Int, count: Int) throws(StorageError) -> [UInt8]
 
     /// Reads like ``read(_:at:count:)``, but from the disk instead of the operating system's page cache.
-    func readAfresh(_ name: String, at position: Int, count: Int) throws(StorageError) -> [UInt8]
+    func readUncached(_ name: String, at position: Int, count: Int) throws(StorageError) -> [UInt8]
 
     /// The length of a file in bytes.
     func size(of name: String) throws(StorageError) -> Int
@@ -49,7 +49,7 @@ package protocol Storage: AnyObject, Sendable {
 
 extension Storage {
     /// Same as ``read(_:at:count:)``, for storages without a cache.
-    package func readAfresh(_ name: String, at position: Int, count: Int) throws(StorageError) -> [UInt8] {
+    package func readUncached(_ name: String, at position: Int, count: Int) throws(StorageError) -> [UInt8] {
         try read(name, at: position, count: count)
     }
 }

@@ -17,7 +17,7 @@ package struct MessageReader {
     /// Passes a message's bytes and the ranges of its fields to `body`. Returns false if the message is no longer at
     /// this place, because its segment was deleted or rewritten.
     package mutating func read(
-        _ place: MessagePlace, in page: SurveyPage, _ body: (UnsafeRawBufferPointer, MessageSlices) -> Void
+        _ place: MessageLocation, in page: SurveyPage, _ body: (UnsafeRawBufferPointer, MessageSlices) -> Void
     ) -> Bool {
         let file = page.files[Int(place.file)]
         let (position, size) = (Int(place.position), Int(place.size))

@@ -32,7 +32,7 @@ package struct SurveyRead: Sendable {
 /// The places of a topic's next messages, ordered by (time, origin). Expired, duplicate and damaged messages are left
 /// out.
 package struct SurveyPage: Sendable {
-    package var places: [MessagePlace] = []
+    package var places: [MessageLocation] = []
     /// The partitions and files that the places refer to by number.
     package var partitions: [Partition] = []
     package var files: [String] = []
@@ -51,7 +51,7 @@ package struct SurveyPage: Sendable {
 }
 
 /// The place of one message on disk.
-package struct MessagePlace: Sendable {
+package struct MessageLocation: Sendable {
     package let sequence: UInt64
     package let time: HybridTime
     package let offset: UInt64
@@ -105,7 +105,7 @@ extension Log {
                 files[entry.segment] = file
             }
             page.places.append(
-                MessagePlace(
+                MessageLocation(
                     sequence: entry.sequence, time: entry.time, offset: entry.offset, partition: Int32(number), file: file,
                     position: entry.position, size: entry.size, payloadSize: entry.payloadSize))
         }

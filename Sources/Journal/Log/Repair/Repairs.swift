@@ -76,9 +76,9 @@ package struct RepairCounters: Sendable, Equatable {
     /// The number of damaged parts found.
     package var partsFound: UInt64 = 0
     /// The number of records written back from peers.
-    package var recordsMended: UInt64 = 0
+    package var recordsRepaired: UInt64 = 0
     /// The number of repaired segments.
-    package var segmentsMended: UInt64 = 0
+    package var segmentsRepaired: UInt64 = 0
     /// How many bytes the scrub has checked, and how many times it has checked the whole log.
     package var bytesScrubbed: UInt64 = 0
     package var passes: UInt64 = 0

@@ -67,7 +67,7 @@ extension Log {
     private mutating func checkHeader(of segment: Segment) throws(StorageError) {
         let bytes: [UInt8]
         do {
-            bytes = try storage.readAfresh(segment.name, at: 0, count: SegmentFormat.headerSize)
+            bytes = try storage.readUncached(segment.name, at: 0, count: SegmentFormat.headerSize)
         } catch StorageError.missing {
             bytes = []
         }

@@ -20,9 +20,9 @@ struct SegmentDraft {
     private var file: [UInt8]
     private var writer = BatchWriter()
     private var kept: [Record] = []
-    private let durable: LogPlace
+    private let durable: LogLocation
 
-    init(of segment: Segment, durable: LogPlace) {
+    init(of segment: Segment, durable: LogLocation) {
         self.segment = Segment(number: segment.number, firstSequence: segment.firstSequence, size: 0)
         self.segment.isRewritten = true
         self.durable = durable

@@ -20,7 +20,7 @@ struct SegmentStep {
         do {
             bytes =
                 isAfresh
-                ? try storage.readAfresh(segment.name, at: position, count: count)
+                ? try storage.readUncached(segment.name, at: position, count: count)
                 : try storage.read(segment.name, at: position, count: count)
         } catch StorageError.missing {
             bytes = []

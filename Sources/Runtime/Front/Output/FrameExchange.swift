@@ -4,31 +4,31 @@ import Synchronization
 
 /// A cache of recent frames, shared by all loops, so that each message is encoded only once per node.
 ///
-/// Bytes are found by the message's local sequence number and wire form. The cache has a fixed number of slots, and
+/// Bytes are found by the message's local sequence number and wire form. The cache has a fixed number of cells, and
 /// newer messages replace older ones. A loop that is too late encodes the message again.
 package final class FrameExchange: Sendable {
-    /// Number of slots.
-    static let placeCount = 128
+    /// Number of cells.
+    static let cellCount = 128
     /// Maximum size of a cached frame in bytes, which limits the cache to 8 MiB. Each loop encodes larger ones itself.
     static let frameLimit = 65_536
 
-    private let places: [Place]
+    private let cells: [Cell]
     private let isShared: Bool
 
-    private final class Place: Sendable {
+    private final class Cell: Sendable {
         let held = Mutex<(sequence: UInt64, form: WireForm, bytes: ByteBuffer)?>(nil)
     }
 
     /// - Parameter loops: number of loops in the node. The cache is disabled if there is only one.
     package init(loops: Int) {
         isShared = loops > 1
-        places = isShared ? (0..<Self.placeCount).map { _ in Place() } : []
+        cells = isShared ? (0..<Self.cellCount).map { _ in Cell() } : []
     }
 
-    /// Puts consecutive messages into adjacent slots, and the forms of one message far apart, so that they do not
+    /// Puts consecutive messages into adjacent cells, and the forms of one message far apart, so that they do not
     /// replace each other.
-    private static func place(of sequence: UInt64, _ form: WireForm) -> Int {
-        Int((sequence &+ UInt64(form.number) &* 43) % UInt64(placeCount))
+    private static func cell(of sequence: UInt64, _ form: WireForm) -> Int {
+        Int((sequence &+ UInt64(form.number) &* 43) % UInt64(cellCount))
     }
 
     /// Returns the bytes of a message that receivers with this form share, from the cache or from `encode`.
@@ -36,7 +36,7 @@ package final class FrameExchange: Sendable {
     /// If another loop is encoding the same message, this waits for it.
     func bytes(of sequence: UInt64, in form: WireForm, encode: () -> ByteBuffer) -> ByteBuffer {
         guard isShared else { return encode() }
-        return places[Self.place(of: sequence, form)].held.withLock { held in
+        return cells[Self.cell(of: sequence, form)].held.withLock { held in
             if let held, held.sequence == sequence, held.form == form { return held.bytes }
             let bytes = encode()
             if bytes.readableBytes <= Self.frameLimit { held = (sequence, form, bytes) }

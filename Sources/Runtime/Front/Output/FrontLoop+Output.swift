@@ -20,7 +20,7 @@ extension FrontLoop {
             batch = SharedBatch(list: list, number: batchCount)
             scheduleFlush()
         }
-        for form in members.formsTaken {
+        for form in members.formsInUse {
             guard let frame = frame(of: item, in: form) else { continue }
             batch?.append(frame, in: form)
             for connection in batch?.excluded ?? [] {
@@ -32,7 +32,7 @@ extension FrontLoop {
     }
 
     private func writeSeparately(_ item: Sequenced, to members: Hub.List) {
-        for form in members.formsTaken {
+        for form in members.formsInUse {
             guard let frame = frame(of: item, in: form) else { continue }
             for (index, connection) in members.connections.enumerated() where members.forms[index] == form {
                 client(connection)?.enqueue(frame)
@@ -119,7 +119,7 @@ extension FrontLoop {
         guard let open = batch else { return }
         batch = nil
         guard let members = hub.members(of: open.list) else { return }
-        for form in members.formsTaken {
+        for form in members.formsInUse {
             guard let bytes = open.bytes(in: form) else { continue }
             let rest = bytes.withUnsafeReadableBytes { sendToAll(members, in: form, $0, frames: open.frameCount) }
             for (connection, outcome) in rest {

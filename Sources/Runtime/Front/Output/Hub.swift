@@ -17,7 +17,7 @@ package struct Hub {
         fileprivate var places: [UInt32: UInt32] = [:]
 
         /// The wire forms that members of the list use.
-        package var formsTaken: some Sequence<WireForm.Index> { counts.lazy.map(\.form) }
+        package var formsInUse: some Sequence<WireForm.Index> { counts.lazy.map(\.form) }
 
         package func contains(_ connection: ConnectionID) -> Bool { place(of: connection) != nil }
 

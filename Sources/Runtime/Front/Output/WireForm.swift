@@ -24,7 +24,7 @@ package enum WireForm: Equatable, Sendable {
     /// The loop's index for a form.
     package typealias Index = UInt8
 
-    /// Selects a slot of the ``FrameExchange``. The number is the same on all loops, but different forms can share it.
+    /// Selects a cell of the ``FrameExchange``. The number is the same on all loops, but different forms can share it.
     var number: UInt16 {
         switch self {
         case .frame(let encoding, window: nil): UInt16(encoding.id) << 2
@@ -42,7 +42,7 @@ extension FrontLoop {
     func fanOut(_ item: Sequenced, to list: ListID) {
         guard let members = hub.members(of: list) else { return }
         var hasFrames = false
-        for form in members.formsTaken {
+        for form in members.formsInUse {
             switch forms[Int(form)] {
             case .frame: hasFrames = true
             case .stream(let encoding): writeToStreams(item, encoding, form, of: members)

@@ -2,7 +2,7 @@ import Model
 
 /// The state of one connection in one topic. Several subscriptions of the connection can match the topic and share this
 /// state.
-struct Following {
+struct TopicFeed {
     /// A message is delivered if any selector accepts it; nil for all messages.
     var selectors: [Selector]?
     var stage: Stage

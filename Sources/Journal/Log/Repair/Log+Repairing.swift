@@ -9,7 +9,7 @@ package struct RepairSummary: Sendable, Equatable {
 
 extension Log {
     /// Keeps records that a peer returned. They are written once every request for their segment is answered.
-    package mutating func mend(_ records: [Record]) {
+    package mutating func repair(_ records: [Record]) {
         for record in records {
             guard let number = segment(wanting: record, after: 0, isOpen: true) else { continue }
             addFound(record, for: number)
@@ -136,8 +136,8 @@ extension Log {
         indexRewritten(draft, placed)
         keepUnavailable(damage, of: number, holes)
         moveToLaterSegments(left, after: number)
-        repairs.counters.recordsMended += UInt64(placed.count)
-        repairs.counters.segmentsMended += 1
+        repairs.counters.recordsRepaired += UInt64(placed.count)
+        repairs.counters.segmentsRepaired += 1
         return RepairSummary(file: segment.name, records: placed.count)
     }
 

@@ -4,7 +4,7 @@ import Model
 /// told its last value.
 ///
 /// Later publishes to the table wait too, so that they are sequenced in the order of their arrival.
-struct RemovalLine {
+struct RowDeletionQueue {
     private struct Item {
         var draft: Draft
         let entry: PublishBatch.Entry

@@ -2,10 +2,10 @@ import Model
 
 /// A message from one event loop to another, on the same node or on a peer.
 ///
-/// Errands are not stored. Each one is delivered at most once. They arrive in order as long as both processes run.
-package enum Errand: Sendable {
+/// Peer messages are not stored. Each one is delivered at most once. They arrive in order as long as both processes run.
+package enum PeerMessage: Sendable {
     /// Sends a request to the connection that should answer it.
-    case request(RequestErrand)
+    case request(RoutedRequest)
     /// Sends one part of the answer. The last part may be empty.
     case reply(RequestID, payload: [UInt8], isLast: Bool, from: String)
     /// Reports that the responder failed, with its reason.
@@ -15,13 +15,13 @@ package enum Errand: Sendable {
     /// Cancels a request, because nobody waits for the answer any more.
     case withdrawn(RequestID, from: ConnectionID, session: String)
     /// Sends a message to one member of a queue group.
-    case work(WorkErrand)
+    case work(GroupDelivery)
     /// Reports that a member acknowledged a message, or received a message that needs no acknowledgement.
-    case workSettled(WorkID, from: String)
+    case deliveryAcknowledged(DeliveryID, from: String)
     /// Reports that a member did not receive the message.
-    case workDeclined(WorkID, from: String)
+    case deliveryDeclined(DeliveryID, from: String)
     /// Takes a message back from a member that did not acknowledge it in time. The message goes to another member.
-    case recalled(WorkID, from: ConnectionID, session: String)
+    case ackTimedOut(DeliveryID, from: ConnectionID, session: String)
     /// Asks for events of a trace.
     case trace(TraceOrder)
     /// Reports events of a trace.
@@ -29,21 +29,21 @@ package enum Errand: Sendable {
     /// Reports who is connected to an event loop.
     case users(UserList)
 
-    /// When the errand is returned to its sender because the receiver's node cannot be reached.
-    package var recall: ErrandRecall {
+    /// When the peer message is returned to its sender because the receiver's node cannot be reached.
+    package var returnPolicy: ReturnPolicy {
         switch self {
-        // The receiver may already have the errand and act on it. It must not be sent to a second receiver.
+        // The receiver may already have the peer message and act on it. It must not be sent to a second receiver.
         case .request: .unsent
         case .work(let work): work.key.acknowledges ? .unconfirmed : .unsent
-        case .reply, .failed, .unanswered, .withdrawn, .workSettled, .workDeclined, .recalled, .trace, .traced,
+        case .reply, .failed, .unanswered, .withdrawn, .deliveryAcknowledged, .deliveryDeclined, .ackTimedOut, .trace, .traced,
             .users:
             .never
         }
     }
 
-    /// The first version of the wire format in which nodes can read the errand.
+    /// The first version of the wire format in which nodes can read the peer message.
     package var needs: UInt8 {
-        if case .users = self { WireVersions.users } else { WireVersions.errands }
+        if case .users = self { WireVersions.users } else { WireVersions.peerMessages }
     }
 
     /// Why a request is not answered.
@@ -72,7 +72,7 @@ package struct RequestID: Hashable, Sendable {
 }
 
 /// A request that is sent to the connection that should answer it.
-package struct RequestErrand: Sendable, Equatable {
+package struct RoutedRequest: Sendable, Equatable {
     package let id: RequestID
     package let connection: ConnectionID
     package let session: String
@@ -80,12 +80,12 @@ package struct RequestErrand: Sendable, Equatable {
     /// The user who sent the request; empty for an anonymous user.
     package let user: String
     /// How long the requester waits.
-    package let patience: Duration
+    package let timeout: Duration
     /// One JSON value, byte for byte.
     package let payload: [UInt8]
 
     package init(
-        id: RequestID, connection: ConnectionID, session: String, topic: TopicName, user: String, patience: Duration,
+        id: RequestID, connection: ConnectionID, session: String, topic: TopicName, user: String, timeout: Duration,
         payload: [UInt8]
     ) {
         self.id = id
@@ -93,14 +93,14 @@ package struct RequestErrand: Sendable, Equatable {
         self.session = session
         self.topic = topic
         self.user = user
-        self.patience = patience
+        self.timeout = timeout
         self.payload = payload
     }
 }
 
 // MARK: Encoding
 
-extension Errand {
+extension PeerMessage {
     /// The encoding for an event loop of a peer: the kind as one byte, then the fields.
     package var encoded: [UInt8] {
         var writer = ByteWriter(reservingCapacity: 256)
@@ -112,7 +112,7 @@ extension Errand {
             writer.string(request.session)
             writer.string(request.topic.text)
             writer.string(request.user)
-            writer.varint(UInt64(clamping: request.patience.milliseconds))
+            writer.varint(UInt64(clamping: request.timeout.milliseconds))
             writer.run(request.payload)
         case .reply(let id, let payload, let isLast, let session):
             writer.u8(2)
@@ -140,15 +140,15 @@ extension Errand {
             writer.string(work.key.name)
             writer.varint(UInt64(work.attempt))
             work.item.record.encode(into: &writer)
-        case .workSettled(let id, let session):
+        case .deliveryAcknowledged(let id, let session):
             writer.u8(6)
             writer.request(RequestID(id))
             writer.string(session)
-        case .workDeclined(let id, let session):
+        case .deliveryDeclined(let id, let session):
             writer.u8(7)
             writer.request(RequestID(id))
             writer.string(session)
-        case .recalled(let id, let connection, let session):
+        case .ackTimedOut(let id, let connection, let session):
             writer.u8(8)
             writer.request(RequestID(id))
             writer.connection(connection)
@@ -171,50 +171,50 @@ extension Errand {
         return writer.bytes
     }
 
-    /// Decodes an errand from a peer.
+    /// Decodes a peer message from a peer.
     package init(_ bytes: [UInt8]) throws(FormatError) {
         var reader = ByteReader(bytes)
         switch try reader.u8() {
         case 1:
             let (id, connection, session) = (try reader.request(), try reader.connection(), try reader.string())
             let (topic, user) = (try reader.topicName(), try reader.string())
-            let patience = try reader.count(upTo: Self.longestPatience)
+            let timeout = try reader.count(upTo: Self.longestTimeout)
             self = .request(
-                RequestErrand(
+                RoutedRequest(
                     id: id, connection: connection, session: session, topic: topic, user: user,
-                    patience: .milliseconds(patience), payload: Array(try reader.run())))
+                    timeout: .milliseconds(timeout), payload: Array(try reader.run())))
         case 2:
             let (id, flag) = (try reader.request(), try reader.u8())
-            guard flag <= 1 else { throw .invalid("errand flag") }
+            guard flag <= 1 else { throw .invalid("peer message flag") }
             let session = try reader.string()
             self = .reply(id, payload: Array(try reader.run()), isLast: flag == 1, from: session)
         case 3:
             let id = try reader.request()
-            guard let reason = Reason(rawValue: try reader.u8()) else { throw .invalid("errand reason") }
+            guard let reason = Reason(rawValue: try reader.u8()) else { throw .invalid("peer message reason") }
             self = .unanswered(id, reason, from: try reader.string())
         case 4:
             let (id, connection) = (try reader.request(), try reader.connection())
             self = .withdrawn(id, from: connection, session: try reader.string())
         case 5: self = .work(try reader.work())
-        case 6: self = .workSettled(WorkID(try reader.request()), from: try reader.string())
-        case 7: self = .workDeclined(WorkID(try reader.request()), from: try reader.string())
+        case 6: self = .deliveryAcknowledged(DeliveryID(try reader.request()), from: try reader.string())
+        case 7: self = .deliveryDeclined(DeliveryID(try reader.request()), from: try reader.string())
         case 8:
-            let (id, connection) = (WorkID(try reader.request()), try reader.connection())
-            self = .recalled(id, from: connection, session: try reader.string())
+            let (id, connection) = (DeliveryID(try reader.request()), try reader.connection())
+            self = .ackTimedOut(id, from: connection, session: try reader.string())
         case 9: self = .trace(try reader.order())
         case 10: self = .traced(try reader.report())
         case 11:
             let (id, session, reason) = (try reader.request(), try reader.string(), try reader.string())
-            guard reason.utf8.count <= Command.RequestReply.failureLimit else { throw .invalid("errand text") }
+            guard reason.utf8.count <= Command.RequestReply.failureLimit else { throw .invalid("peer message text") }
             self = .failed(id, reason, from: session)
         case 12: self = .users(try reader.users())
-        case let kind: throw .invalid("errand kind \(kind)")
+        case let kind: throw .invalid("peer message kind \(kind)")
         }
         try reader.finish()
     }
 
     /// The longest timeout of a request: one hour, in milliseconds.
-    private static let longestPatience = 3_600_000
+    private static let longestTimeout = 3_600_000
 }
 
 extension ByteWriter {
@@ -228,32 +228,32 @@ extension ByteWriter {
 
 extension RequestID {
     /// Both ids consist of the same fields and have the same encoding.
-    fileprivate init(_ id: WorkID) { self.init(origin: id.origin, loop: id.loop, number: id.number) }
+    fileprivate init(_ id: DeliveryID) { self.init(origin: id.origin, loop: id.loop, number: id.number) }
 }
 
-extension WorkID {
+extension DeliveryID {
     fileprivate init(_ id: RequestID) { self.init(origin: id.origin, loop: id.loop, number: id.number) }
 }
 
 extension ByteReader {
-    fileprivate mutating func work() throws(FormatError) -> WorkErrand {
+    fileprivate mutating func work() throws(FormatError) -> GroupDelivery {
         let (id, connection, session) = (try request(), try connection(), try string())
         let (topic, flag) = (try topicName(), try u8())
-        guard flag <= 1 else { throw .invalid("errand flag") }
+        guard flag <= 1 else { throw .invalid("peer message flag") }
         let key = GroupKey(topic: topic, name: try string(), acknowledges: flag == 1)
         let attempt = try count(upTo: 1_000)
         let record = try Record.decode(from: &self)
         guard let message = record.message, message.topic == topic, message.offset > 0 else {
-            throw .invalid("errand record")
+            throw .invalid("peer message record")
         }
         // The sequence number is 0, because the message has no position in this node's log. It is only delivered.
-        return WorkErrand(
-            id: WorkID(id), connection: connection, session: session, key: key, attempt: attempt,
+        return GroupDelivery(
+            id: DeliveryID(id), connection: connection, session: session, key: key, attempt: attempt,
             item: Sequenced(sequence: 0, record: record))
     }
 
     fileprivate mutating func request() throws(FormatError) -> RequestID {
         let origin = Origin(node: NodeID(rawValue: try u64()), epoch: Epoch(rawValue: try u64()))
-        return RequestID(origin: origin, loop: try count(upTo: Station.loopLimit), number: try varint())
+        return RequestID(origin: origin, loop: try count(upTo: ConnectionAddress.loopLimit), number: try varint())
     }
 }

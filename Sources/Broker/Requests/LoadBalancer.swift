@@ -2,7 +2,7 @@ import Model
 
 /// A connection to which an event loop assigns messages or requests.
 protocol Assignee {
-    var station: Station { get }
+    var address: ConnectionAddress { get }
     /// The number of its open messages or requests.
     var load: Int { get }
     /// Whether it gets nothing at the moment.
@@ -10,7 +10,7 @@ protocol Assignee {
 }
 
 /// The members that share a group's messages or a topic's requests. They can be found by session or by lowest load.
-struct Roster<Member: Assignee> {
+struct LoadBalancer<Member: Assignee> {
     private var members: [String: Member] = [:]
     private var near = Ranks()
     private var far = Ranks()
@@ -29,15 +29,15 @@ struct Roster<Member: Assignee> {
 
     /// Adds a member. It replaces an earlier member with the same session.
     mutating func insert(_ member: Member) {
-        remove(member.station.session)
-        members[member.station.session] = member
-        if isEligible(member) { rank(member.station, member.load) }
+        remove(member.address.session)
+        members[member.address.session] = member
+        if isEligible(member) { rank(member.address, member.load) }
     }
 
     @discardableResult
     mutating func remove(_ session: String) -> Member? {
         guard let member = members.removeValue(forKey: session) else { return nil }
-        if isEligible(member) { unrank(member.station, member.load) }
+        if isEligible(member) { unrank(member.address, member.load) }
         return member
     }
 
@@ -47,33 +47,33 @@ struct Roster<Member: Assignee> {
         let changed = nodes.symmetricDifference(avoided)
         avoided = nodes
         // Sorted, so that the order does not depend on hash values.
-        let concerned = members.values.filter { changed.contains($0.station.node) && !$0.isResting }
-        for member in concerned.sorted(by: { $0.station.session < $1.station.session }) {
-            if nodes.contains(member.station.node) {
-                unrank(member.station, member.load)
+        let concerned = members.values.filter { changed.contains($0.address.node) && !$0.isResting }
+        for member in concerned.sorted(by: { $0.address.session < $1.address.session }) {
+            if nodes.contains(member.address.node) {
+                unrank(member.address, member.load)
             } else {
-                rank(member.station, member.load)
+                rank(member.address, member.load)
             }
         }
     }
 
-    private func isEligible(_ member: Member) -> Bool { !member.isResting && !avoided.contains(member.station.node) }
+    private func isEligible(_ member: Member) -> Bool { !member.isResting && !avoided.contains(member.address.node) }
 
     /// Changes a member. If its load changes, it is queued behind the other members with the same load.
     mutating func edit(_ session: String, _ change: (inout Member) -> Void) {
         // Copy only these fields. A second reference to the member would force a copy of all its data when it is
         // changed.
-        guard let before = members[session].map({ (station: $0.station, load: $0.load, isResting: $0.isResting) })
+        guard let before = members[session].map({ (address: $0.address, load: $0.load, isResting: $0.isResting) })
         else {
             return
         }
         change(&members[session]!)
         let (load, isResting) = (members[session]!.load, members[session]!.isResting)
-        guard before.load != load || before.isResting != isResting, !avoided.contains(before.station.node) else {
+        guard before.load != load || before.isResting != isResting, !avoided.contains(before.address.node) else {
             return
         }
-        if !before.isResting { unrank(before.station, before.load) }
-        if !isResting { rank(before.station, load) }
+        if !before.isResting { unrank(before.address, before.load) }
+        if !isResting { rank(before.address, load) }
     }
 
     /// Chooses the member with the lowest load that `accepts` returns true for.
@@ -82,25 +82,25 @@ struct Roster<Member: Assignee> {
     /// Returns nil if there is none, or if the first 100 members are not accepted.
     ///
     /// - Parameter limit: members with this load or more are not considered.
-    func choose(below limit: Int = .max, where accepts: (Member) -> Bool) -> Station? {
+    func choose(below limit: Int = .max, where accepts: (Member) -> Bool) -> ConnectionAddress? {
         let session =
             near.first(below: limit) { accepts(members[$0]!) } ?? far.first(below: limit) { accepts(members[$0]!) }
-        return session.map { members[$0]!.station }
+        return session.map { members[$0]!.address }
     }
 
-    private mutating func rank(_ station: Station, _ load: Int) {
-        if station.node == home {
-            near.append(station.session, at: load)
+    private mutating func rank(_ address: ConnectionAddress, _ load: Int) {
+        if address.node == home {
+            near.append(address.session, at: load)
         } else {
-            far.append(station.session, at: load)
+            far.append(address.session, at: load)
         }
     }
 
-    private mutating func unrank(_ station: Station, _ load: Int) {
-        if station.node == home {
-            near.remove(station.session, from: load)
+    private mutating func unrank(_ address: ConnectionAddress, _ load: Int) {
+        if address.node == home {
+            near.remove(address.session, from: load)
         } else {
-            far.remove(station.session, from: load)
+            far.remove(address.session, from: load)
         }
     }
 }

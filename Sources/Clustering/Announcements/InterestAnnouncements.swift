@@ -1,7 +1,7 @@
 import Model
 
 /// Which memory topics this node's subscribers follow, and which versions of this interest the peers have confirmed.
-package struct Interests {
+package struct InterestAnnouncements {
     private var local = LocalInterest()
     /// Changes that every reachable member must still confirm, ordered by version.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []

@@ -1,6 +1,6 @@
-/// Whether an errand returns to its sender when the receiver's node cannot be reached. An errand that does not return
+/// Whether a peer message returns to its sender when the receiver's node cannot be reached. A peer message that does not return
 /// is sent once the node is reachable again.
-package enum ErrandRecall: Sendable {
+package enum ReturnPolicy: Sendable {
     /// It never returns.
     case never
     /// It returns if it was not sent yet.

@@ -7,7 +7,7 @@ import WebSocket
 /// Limits who may connect: connections per node, connections per address, and upgrades per second.
 ///
 /// Shared by all loops. It is consulted once for each connection and once for each upgrade.
-final class Admission: Sendable {
+final class AdmissionControl: Sendable {
     private let settings: FrontSettings
     private let counter = ConnectionCounter()
     private let uncounted: ConnectionPermit

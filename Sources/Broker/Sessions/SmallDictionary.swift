@@ -2,7 +2,7 @@
 ///
 /// Most clients subscribe to one topic. A standard dictionary with one entry would use more memory than the rest of the
 /// session.
-struct FewDictionary<Key: Hashable, Value> {
+struct SmallDictionary<Key: Hashable, Value> {
     private var first: (key: Key, value: Value)?
     private var others: [Key: Value] = [:]
 

@@ -2,8 +2,8 @@ import Clustering
 import Model
 import Testing
 
-@Suite("Errands on a lane")
-struct ErrandTests {
+@Suite("Peer messages on a lane")
+struct PeerMessageTests {
     private func bench(
         _ settings: ReplicationSettings = ReplicationSettings(), rightVersions: WireVersions = .spoken
     ) -> LaneBench {
@@ -15,8 +15,8 @@ struct ErrandTests {
         return bench
     }
 
-    private func parcel(_ text: String, to node: NodeID, recall: ErrandRecall = .never) -> ErrandParcel {
-        ErrandParcel(to: node, loop: 5, from: 1, recall: recall, Array(text.utf8))
+    private func envelope(_ text: String, to node: NodeID, returnPolicy: ReturnPolicy = .never) -> Envelope {
+        Envelope(to: node, loop: 5, from: 1, returnPolicy: returnPolicy, Array(text.utf8))
     }
 
     private func responder(_ connection: String) throws -> PresenceChange {
@@ -31,7 +31,7 @@ struct ErrandTests {
         let right = bench.right.id
         for number in 0..<100 {
             bench.left.act { [self] in
-                $0.carry(parcel("\(number)", to: right), in: &$1)
+                $0.route(envelope("\(number)", to: right), in: &$1)
             }
         }
         bench.deliverRight { $0 % 3 == 1 }
@@ -41,27 +41,27 @@ struct ErrandTests {
             bench.right.advance(to: now)
             bench.settle(at: now)
         }
-        #expect(bench.right.errands == (0..<100).map { "\($0)" } && bench.left.lost.isEmpty)
+        #expect(bench.right.peerMessages == (0..<100).map { "\($0)" } && bench.left.lost.isEmpty)
     }
 
     @Test("come back where there is no lane, none that is alive, no words for them or no room")
     func lost() {
         var settings = ReplicationSettings()
-        settings.errandBytes = 8
+        settings.peerMessageBytes = 8
         var bench = bench(settings)
         let right = bench.right.id
-        func carry(_ text: String, to node: NodeID, on bench: inout LaneBench) {
+        func route(_ text: String, to node: NodeID, on bench: inout LaneBench) {
             bench.left.act { [self] in
-                $0.carry(parcel(text, to: node), in: &$1)
+                $0.route(envelope(text, to: node), in: &$1)
             }
         }
-        carry("1", to: NodeID(rawValue: 9), on: &bench)
-        carry("123456789", to: right, on: &bench)
+        route("1", to: NodeID(rawValue: 9), on: &bench)
+        route("123456789", to: right, on: &bench)
         bench.left.act { $0.reachable(right, false, in: &$1) }
-        carry("3", to: right, on: &bench)
+        route("3", to: right, on: &bench)
         #expect(bench.left.lost.map { String(decoding: $0.bytes, as: UTF8.self) } == ["1", "123456789", "3"])
         var old = self.bench(rightVersions: WireVersions(3...3))
-        carry("4", to: right, on: &old)
+        route("4", to: right, on: &old)
         #expect(old.left.lost.count == 1)
     }
 
@@ -134,34 +134,34 @@ struct ErrandTests {
     @Test(
         "come back where their sender wants them when the peer does not answer, and the others arrive later",
         arguments: [true, false])
-    func recall(isHeard: Bool) {
+    func removeReturnable(isHeard: Bool) {
         var bench = bench()
         let right = bench.right.id
-        func carry(_ text: String, _ recall: ErrandRecall, at time: Duration) {
+        func route(_ text: String, _ returnPolicy: ReturnPolicy, at time: Duration) {
             bench.left.act(at: .zero + time) { [self] in
-                $0.carry(parcel(text, to: right, recall: recall), in: &$1)
+                $0.route(envelope(text, to: right, returnPolicy: returnPolicy), in: &$1)
             }
         }
         func lost() -> [String] { bench.left.lost.map { String(decoding: $0.bytes, as: UTF8.self) } }
         // The right node receives nothing more from the left one. It makes no difference whether the left node still
         // receives frames.
-        for (text, recall) in [("a", .never), ("b", .unsent), ("c", .unconfirmed)] as [(String, ErrandRecall)] {
-            carry(text, recall, at: .milliseconds(10))
+        for (text, removeReturnable) in [("a", .never), ("b", .unsent), ("c", .unconfirmed)] as [(String, ReturnPolicy)] {
+            route(text, removeReturnable, at: .milliseconds(10))
         }
         bench.left.frames = []
         pass(&bench, from: .milliseconds(125), to: .milliseconds(1_750), losingRight: true, losingLeft: !isHeard)
         #expect(lost().isEmpty && bench.left.replication.livingPeers.unreachable.isEmpty)
         pass(&bench, from: .milliseconds(1_875), to: .seconds(3), losingRight: true, losingLeft: !isHeard)
         #expect(lost() == ["c"] && bench.left.replication.livingPeers.unreachable == [right])
-        for (text, recall) in [("d", .never), ("e", .unsent), ("f", .unconfirmed)] as [(String, ErrandRecall)] {
-            carry(text, recall, at: .seconds(3))
+        for (text, removeReturnable) in [("d", .never), ("e", .unsent), ("f", .unconfirmed)] as [(String, ReturnPolicy)] {
+            route(text, removeReturnable, at: .seconds(3))
         }
         bench.left.frames = []
         #expect(lost() == ["c", "e", "f"])
         pass(&bench, from: .milliseconds(3_125), to: .seconds(5))
-        #expect(bench.right.errands == ["a", "b", "d"])
+        #expect(bench.right.peerMessages == ["a", "b", "d"])
         #expect(lost() == ["c", "e", "f"] && bench.left.replication.livingPeers.unreachable.isEmpty)
-        // The window no longer counts the bytes of the removed errands.
+        // The window no longer counts the bytes of the removed peer messages.
         #expect(bench.left.replication.lag(of: right, at: .zero + .seconds(5))?.unreceivedBytes == 0)
     }
 
@@ -175,13 +175,13 @@ struct ErrandTests {
         }
         bench.settle()
         bench.left.act { [self] in
-            $0.carry(parcel("work", to: right, recall: .unconfirmed), in: &$1)
+            $0.route(envelope("work", to: right, returnPolicy: .unconfirmed), in: &$1)
         }
         bench.left.act { replication, turn in
             replication.reachable(right, false, in: &turn)
             let order = turn.effects.compactMap { effect in
                 switch effect {
-                case .errandLost: "lost"
+                case .peerMessageReturned: "lost"
                 case .presence: "gone"
                 default: nil
                 }

@@ -1,5 +1,5 @@
 /// Identifies a partition of a memory topic.
-package struct MemoryPlace: Hashable, Sendable {
+package struct MemoryPartition: Hashable, Sendable {
     package let topic: TopicName
     package let partition: Partition
 

@@ -1,7 +1,7 @@
 import Model
 
 /// The location of a shard in the cluster.
-package struct ShardPlace: Hashable, Sendable {
+package struct ShardLocation: Hashable, Sendable {
     /// The current run of this node.
     package let origin: Origin
     /// The number of the shard's event loop, starting at 0.
@@ -19,7 +19,7 @@ package struct ShardPlace: Hashable, Sendable {
 }
 
 /// The address of a connection. Every event loop in the cluster can use it.
-package struct Station: Hashable, Sendable {
+package struct ConnectionAddress: Hashable, Sendable {
     package let node: NodeID
     /// The number of the connection's event loop on its node.
     package let loop: Int
@@ -34,7 +34,7 @@ package struct Station: Hashable, Sendable {
         self.session = session
     }
 
-    init(_ participant: Participant, at place: ShardPlace) {
+    init(_ participant: Participant, at place: ShardLocation) {
         self.init(
             node: place.origin.node, loop: place.loop, connection: participant.connection, session: participant.session)
     }

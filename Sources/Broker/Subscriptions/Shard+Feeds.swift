@@ -1,0 +1,108 @@
+import Model
+
+extension Shard {
+    /// The log position of a session that reads the topic from the log; nil if it does not.
+    func reader(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> TopicFeed.Reading? {
+        sessions[ifOpen: sessionIndex]?.feeds[topic]?.reading
+    }
+
+    /// Makes a session follow a topic.
+    mutating func begin(
+        _ feed: TopicFeed, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
+    ) {
+        sessions[sessionIndex].feeds[topic] = feed
+        topics[topic].addFollower(sessionIndex)
+        enter(feed.stage, sessionIndex, topic, &turn)
+    }
+
+    /// Changes where a session gets the topic's messages from.
+    mutating func move(
+        _ sessionIndex: SessionIndex, _ topic: TopicIndex, to stage: TopicFeed.Stage, _ turn: inout Turn
+    ) {
+        guard let feed = sessions[sessionIndex].feeds[topic] else { return }
+        exit(feed.stage, sessionIndex, topic, &turn)
+        sessions[sessionIndex].feeds[topic]!.stage = stage
+        enter(stage, sessionIndex, topic, &turn)
+    }
+
+    /// Makes a session stop following a topic.
+    mutating func unfollow(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard let feed = sessions[sessionIndex].feeds.removeValue(forKey: topic) else { return }
+        topics[topic].removeFollower(sessionIndex)
+        if !tasks.activations.isEmpty { tasks.activations[sessions[sessionIndex].connection]?.forget(topic) }
+        if feed.isNoticeScheduled { turn.cancel(.cursorNotice(sessions[sessionIndex].connection, topic)) }
+        exit(feed.stage, sessionIndex, topic, &turn)
+    }
+
+    /// Stops following a topic, removes the subscription to its name, and tells the client why.
+    mutating func endFeed(
+        _ sessionIndex: SessionIndex, _ topic: TopicIndex, telling refusal: Refusal, _ turn: inout Turn
+    ) {
+        guard let name = topics[ifKnown: topic]?.name else { return }
+        unfollow(sessionIndex, topic, &turn)
+        removeSubscription(sessionIndex, TopicFilter(name), &turn)
+        turn.emit(.notify(sessions[sessionIndex].connection, .subscriptionEnded(name, refusal)))
+    }
+
+    /// Updates how a session follows a topic after its subscriptions have changed.
+    mutating func refresh(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard let name = topics[ifKnown: topic]?.name, let feed = sessions[sessionIndex].feeds[topic] else { return }
+        let selectors = selectors(sessionIndex, name)
+        if selectors?.isEmpty == true { return unfollow(sessionIndex, topic, &turn) }
+        sessions[sessionIndex].feeds[topic]!.selectors = selectors
+        switch feed.stage {
+        case .reading: break
+        case .listed:
+            if selectors != nil {
+                let heads = topics[topic].heads
+                move(sessionIndex, topic, to: .selective(seen: heads, after: topics.deliveredThrough), &turn)
+            }
+        case .selective(let seen, let after):
+            goLive(sessionIndex, topic, seen: seen, after: after, &turn)
+        }
+    }
+
+    /// Joins the live stream.
+    ///
+    /// A session that wants every message joins the topic's list of receivers. For all other sessions, the shard checks
+    /// each message. It also does this if some messages are restricted, or if the client is ahead of this loop.
+    mutating func goLive(
+        _ sessionIndex: SessionIndex, _ topic: TopicIndex, seen: Cursor, after: UInt64, _ turn: inout Turn
+    ) {
+        guard let feed = sessions[sessionIndex].feeds[topic] else { return }
+        let isCaughtUp = topics.deliveredThrough >= after && topics[topic].covers(seen) && holdsCompleteRuns(of: seen)
+        if feed.selectors == nil, isCaughtUp, !topics[topic].isRestricted {
+            sendCursorNotice(sessionIndex, topic, &turn)
+            move(sessionIndex, topic, to: .listed, &turn)
+        } else if case .selective = feed.stage {
+            sessions[sessionIndex].feeds[topic]!.stage = .selective(seen: seen, after: after)
+        } else {
+            move(sessionIndex, topic, to: .selective(seen: seen, after: after), &turn)
+        }
+    }
+
+    private mutating func enter(
+        _ stage: TopicFeed.Stage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
+    ) {
+        let connection = sessions[sessionIndex].connection
+        switch stage {
+        case .listed: turn.emit(.join(topics.addToList(of: topic), connection))
+        case .selective: topics[topic].selective.append(connection)
+        case .reading: topics.addReader(of: topic)
+        }
+    }
+
+    private mutating func exit(
+        _ stage: TopicFeed.Stage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
+    ) {
+        let connection = sessions[sessionIndex].connection
+        switch stage {
+        case .listed:
+            let (list, isDropped) = topics.removeFromList(of: topic)
+            turn.emit(.leave(list, connection))
+            if isDropped { turn.emit(.dropList(list)) }
+        case .selective: topics[topic].selective.remove(connection)
+        case .reading: topics.removeReader(of: topic)
+        }
+    }
+}

@@ -1,0 +1,30 @@
+import Model
+
+/// An encoded peer message with its sender and its receiver: an event loop of this node, and one of another node.
+///
+/// Peer messages are not stored. They are lost when one of the two processes ends.
+package struct Envelope: Equatable, Sendable {
+    package let node: NodeID
+    /// The number of the receiving event loop.
+    package let loop: Int
+    /// The number of the sending event loop.
+    package let sender: Int
+    /// The content, which only event loops can decode.
+    package let bytes: [UInt8]
+    /// Whether the peer message returns to its sender if the node cannot be reached.
+    package let returnPolicy: ReturnPolicy
+    /// The first version of the wire format in which the receiver can read the content.
+    package let needs: UInt8
+
+    package init(
+        to node: NodeID, loop: Int, from sender: Int, returnPolicy: ReturnPolicy = .never,
+        needs: UInt8 = WireVersions.peerMessages, _ bytes: [UInt8]
+    ) {
+        self.node = node
+        self.loop = loop
+        self.sender = sender
+        self.returnPolicy = returnPolicy
+        self.needs = needs
+        self.bytes = bytes
+    }
+}

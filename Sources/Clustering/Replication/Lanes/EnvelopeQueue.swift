@@ -1,0 +1,37 @@
+import DequeModule
+import Model
+
+/// Peer messages that wait for room in a lane's window. They are sent before records.
+package struct EnvelopeQueue {
+    private var envelopes = Deque<Envelope>()
+    private var bytes = 0
+
+    package init() {}
+
+    /// Adds a peer message. Returns false if more than `limit` bytes would wait.
+    package mutating func append(_ envelope: Envelope, limit: Int) -> Bool {
+        guard bytes + envelope.bytes.count <= limit else { return false }
+        envelopes.append(envelope)
+        bytes += envelope.bytes.count
+        return true
+    }
+
+    /// Moves peer messages into a frame while it has room.
+    package mutating func fill(_ body: inout FrameBody) {
+        while !body.isFull, let envelope = envelopes.popFirst() {
+            body.append(envelope)
+            bytes -= envelope.bytes.count
+        }
+    }
+
+    /// Removes and returns the peer messages that may return to their senders.
+    package mutating func removeReturnable() -> [Envelope] {
+        let returned: [Envelope] = envelopes.filter { $0.returnPolicy != .never }
+        envelopes.removeAll { $0.returnPolicy != .never }
+        bytes -= returned.reduce(0) { $0 + $1.bytes.count }
+        return returned
+    }
+
+    /// Drops all peer messages, because the peer is dead.
+    package mutating func removeAll() { self = EnvelopeQueue() }
+}
