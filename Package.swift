@@ -43,7 +43,9 @@ let package = Package(
         .target(name: "Model", dependencies: ["COpenSSL"]),
         .target(name: "JSON"),
         .target(name: "WebSocket", dependencies: ["COpenSSL", "CZlib"]),
-        .target(name: "Journal", dependencies: ["Model", deque]),
+        .target(
+            name: "Journal",
+            dependencies: ["Model", deque, .product(name: "OrderedCollections", package: "swift-collections")]),
         .target(name: "Clustering", dependencies: ["Model", deque]),
         .target(name: "Broker", dependencies: ["JSON", "Model", deque]),
         .target(name: "Dialects", dependencies: ["Broker", "JSON", "Model"]),

@@ -1,4 +1,5 @@
 import Model
+import OrderedCollections
 
 /// Finds the copies of each message in a topic. Copies have the same ``RepeatKey``, and each is within the duplicate
 /// window of the next one in time.
@@ -28,11 +29,16 @@ struct DuplicateIndex: Sendable {
     // The keys are hashed with a secret, so clients cannot produce collisions on purpose. The copies of a key are
     // sorted by (time, origin).
     private var groups: [UInt64: [Copy]] = [:]
+    /// The keys that have had only one copy, which are nearly all. They are not in `groups`.
+    private var singles = SingleCopies()
     /// The keys of all copies that are not the only one of their message, by local sequence.
     private var several: [UInt64: UInt64] = [:]
 
     /// The number of keys.
-    var count: Int { groups.count }
+    var count: Int { groups.count + singles.count }
+
+    /// The number of keys that use memory. ``prune(where:)`` frees those that are no longer needed.
+    var allocatedCount: Int { groups.count + singles.allocatedCount }
 
     /// Adds a copy. Returns the new flags of all copies of its message; empty if it is the only one.
     ///
@@ -40,8 +46,8 @@ struct DuplicateIndex: Sendable {
     mutating func add(
         _ key: UInt64, _ copy: Copy, window: Duration, isRetained: (Copy) -> Bool
     ) -> [FlagUpdate] {
-        guard var copies = groups.removeValue(forKey: key) else {
-            groups[key] = [copy]
+        guard var copies = groups.removeValue(forKey: key) ?? singles.remove(key).map({ [$0] }) else {
+            singles.insert(copy, for: key)
             return []
         }
         let index = copies.lastIndex { $0.stamp < copy.stamp }.map { $0 + 1 } ?? 0
@@ -88,6 +94,7 @@ struct DuplicateIndex: Sendable {
 
     /// Removes messages with a single copy for which `isRetained` returns false.
     mutating func prune(where isRetained: (Copy) -> Bool) {
+        singles = singles.compactMap { isRetained($0) ? $0 : nil }
         for (key, copies) in groups {
             let kept = copies.filter { several[$0.sequence] != nil || isRetained($0) }
             if kept.count < copies.count { groups[key] = kept.isEmpty ? nil : kept }
@@ -96,6 +103,12 @@ struct DuplicateIndex: Sendable {
 
     /// Changes the numbers of the partitions. Removes the copies in partitions without a new number.
     mutating func renumber(_ numbers: [Int: Int]) {
+        singles = singles.compactMap { copy in
+            guard let number = numbers[copy.partition] else { return nil }
+            var copy = copy
+            copy.partition = number
+            return copy
+        }
         for (key, copies) in groups {
             var kept: [Copy] = []
             for var copy in copies {
@@ -134,8 +147,7 @@ struct DuplicateIndex: Sendable {
 extension DuplicateIndex {
     /// Encodes all copies. ``init(from:origins:)`` reads them.
     func encode(into writer: inout ByteWriter) {
-        writer.varint(UInt64(groups.count))
-        for (key, copies) in groups {
+        func encode(_ key: UInt64, _ copies: some Collection<Copy>) {
             writer.u64(key)
             writer.varint(UInt64(copies.count))
             for copy in copies {
@@ -146,12 +158,14 @@ extension DuplicateIndex {
                 writer.u8((copy.isGone ? 1 : 0) | (several[copy.sequence] == nil ? 0 : 2))
             }
         }
+        writer.varint(UInt64(count))
+        for (key, copies) in groups { encode(key, copies) }
+        for (key, copy) in singles.all { encode(key, CollectionOfOne(copy)) }
     }
 
     /// - Parameter origins: the origin of each partition, by number.
     init(from reader: inout ByteReader, origins: [Origin]) throws(FormatError) {
         let count = try reader.count(upTo: reader.remaining)
-        groups.reserveCapacity(count)
         for _ in 0..<count {
             let key = try reader.u64()
             var copies: [Copy] = []
@@ -167,7 +181,72 @@ extension DuplicateIndex {
                         isGone: flags & 1 != 0))
                 if flags & 2 != 0 { several[sequence] = key }
             }
-            groups[key] = copies
+            if copies.count == 1, !copies[0].isGone, several[copies[0].sequence] == nil {
+                singles.insert(copies[0], for: key)
+            } else {
+                groups[key] = copies
+            }
         }
+    }
+}
+
+/// One copy for each key, compressed.
+private struct SingleCopies: Sendable {
+    private var keys = OrderedSet<UInt64>()
+    /// In the order of `keys`. A removed copy stays here and is marked as gone.
+    private var copies = PackedList<Row>()
+    /// The origins of the copies. A row stores an index, which is much shorter.
+    private var origins = OrderedSet<Origin>()
+    private(set) var count = 0
+
+    private struct Row: Packable {
+        let columns: Columns
+    }
+
+    var allocatedCount: Int { keys.count }
+
+    var all: some Sequence<(key: UInt64, copy: DuplicateIndex.Copy)> {
+        keys.indices.lazy.map { (key: keys[$0], copy: copy(at: $0)) }.filter { !$0.copy.isGone }
+    }
+
+    mutating func insert(_ copy: DuplicateIndex.Copy, for key: UInt64) {
+        let (isNew, index) = keys.append(key)
+        if isNew || self.copy(at: index).isGone { count += 1 }
+        let row = row(for: copy)
+        if isNew { copies.append(row) } else { copies[index] = row }
+    }
+
+    mutating func remove(_ key: UInt64) -> DuplicateIndex.Copy? {
+        guard let index = keys.firstIndex(of: key) else { return nil }
+        let copy = copy(at: index)
+        guard !copy.isGone else { return nil }
+        var gone = copy
+        gone.isGone = true
+        copies[index] = row(for: gone)
+        count -= 1
+        return copy
+    }
+
+    func compactMap(_ transform: (DuplicateIndex.Copy) -> DuplicateIndex.Copy?) -> SingleCopies {
+        var result = SingleCopies()
+        for (key, copy) in all {
+            if let kept = transform(copy) { result.insert(kept, for: key) }
+        }
+        return result
+    }
+
+    private mutating func row(for copy: DuplicateIndex.Copy) -> Row {
+        let (time, origin) = (copy.time.rawValue, origins.append(copy.origin).index)
+        return Row(columns: [
+            UInt64(copy.partition), copy.sequence, copy.offset, time >> 16, time & 0xFFFF, UInt64(origin),
+            copy.isGone ? 1 : 0, 0, 0, 0,
+        ])
+    }
+
+    private func copy(at index: Int) -> DuplicateIndex.Copy {
+        let row = copies[index].columns
+        return DuplicateIndex.Copy(
+            partition: Int(row[0]), sequence: row[1], offset: row[2], time: HybridTime(rawValue: row[3] << 16 | row[4]),
+            origin: origins[Int(row[5])], isGone: row[6] != 0)
     }
 }

@@ -183,9 +183,8 @@ struct MessageIndex: Sendable {
     ) -> (damaged: [Entry], whole: [Entry]) {
         var (damaged, whole): ([Entry], [Entry]) = ([], [])
         for number in partitions.indices {
-            for index in 0..<partitions[number].count {
+            for index in partitions[number].indices(inSegment: segment) {
                 let entry = partitions[number][index]
-                guard entry.segment == segment else { continue }
                 let place = Int(entry.position)..<Int(entry.position) + Int(entry.size)
                 let isDamaged = ranges.contains { $0.overlaps(place) }
                 guard isDamaged != entry.flags.contains(.damaged) else { continue }
@@ -208,10 +207,10 @@ struct MessageIndex: Sendable {
     @discardableResult
     mutating func move(_ partition: Partition, sequence: UInt64, to position: Int, size: Int) -> Bool {
         guard let number = numbers[partition], let index = partitions[number].index(of: sequence) else { return false }
-        let flags = partitions[number][index].flags
-        partitions[number][index].position = UInt32(position)
-        partitions[number][index].size = UInt32(size)
-        partitions[number][index].flags.remove(.damaged)
+        var entry = partitions[number][index]
+        let flags = entry.flags
+        (entry.position, entry.size, entry.flags) = (UInt32(position), UInt32(size), flags.subtracting(.damaged))
+        partitions[number][index] = entry
         if flags.isSuperset(of: [.damaged, .hasCopies]) { restoreCopy(number, index) }
         return true
     }
@@ -289,9 +288,8 @@ struct MessageIndex: Sendable {
         guard expiring > 0 else { return [] }
         var expired: [Entry] = []
         for number in partitions.indices {
-            for index in 0..<partitions[number].count {
+            for index in partitions[number].indices(expiredAt: now) {
                 let entry = partitions[number][index]
-                guard entry.isExpired(at: now), !entry.flags.contains(.expired) else { continue }
                 partitions[number][index].flags.insert(.expired)
                 expired.append(entry)
             }
@@ -303,8 +301,8 @@ struct MessageIndex: Sendable {
     /// Removes the entries in a segment for which `isDead` returns true.
     mutating func remove(inSegment segment: UInt32, where isDead: (Entry) -> Bool) {
         for number in partitions.indices {
-            let removed = partitions[number].removeAll { $0.segment == segment && isDead($0) }
-            for entry in removed { forget(entry) }
+            let dead = partitions[number].indices(inSegment: segment).filter { isDead(partitions[number][$0]) }
+            for entry in partitions[number].remove(at: dead) { forget(entry) }
         }
     }
 
@@ -315,7 +313,10 @@ struct MessageIndex: Sendable {
             sequences[place.partition, default: []].insert(place.sequence)
         }
         var dropped: [Entry] = []
-        for (number, dead) in sequences { dropped += partitions[number].removeAll { dead.contains($0.sequence) } }
+        for (number, dead) in sequences {
+            let indices = dead.compactMap { partitions[number].index(of: $0) }
+            dropped += partitions[number].remove(at: indices.sorted())
+        }
         for entry in dropped { forget(entry) }
         return dropped
     }
@@ -337,7 +338,7 @@ struct MessageIndex: Sendable {
 
     /// Forgets the ids of dropped messages once they are the majority.
     mutating func pruneDuplicates() {
-        guard duplicates.count > 2 * count + 1_024 else { return }
+        guard duplicates.allocatedCount > 2 * count + 1_024 else { return }
         duplicates.prune { [partitions] copy in partitions[copy.partition].index(of: copy.sequence) != nil }
     }
 

@@ -1,3 +1,5 @@
+import DequeModule
+
 /// The memory that the ring buffers of all memory topics use together, and the order in which their messages arrived.
 package struct RingUsage: Sendable {
     /// A message in a ring buffer. The message may have been dropped since.
@@ -7,7 +9,7 @@ package struct RingUsage: Sendable {
     }
 
     /// Oldest first.
-    private var arrivals: ArraySlice<Arrival> = []
+    private var arrivals = Deque<Arrival>()
     /// The total size of the messages in bytes.
     package private(set) var bytes = 0
 
@@ -33,5 +35,5 @@ package struct RingUsage: Sendable {
     package var isMostlyDropped: Bool { arrivals.count > 1_024 && arrivals.count * RecordRun.overhead > 2 * bytes }
 
     /// Removes the arrivals of dropped messages.
-    package mutating func removeDropped(isKept: (Arrival) -> Bool) { arrivals = ArraySlice(arrivals.filter(isKept)) }
+    package mutating func removeDropped(isKept: (Arrival) -> Bool) { arrivals.removeAll { !isKept($0) } }
 }

@@ -1,0 +1,81 @@
+/// A value that consists of up to ten numbers, so that a ``PackedList`` can compress it.
+package protocol Packable: Sendable {
+    /// The numbers. Unused columns are 0, and need no memory.
+    typealias Columns = InlineArray<10, UInt64>
+
+    init(columns: Columns)
+    var columns: Columns { get }
+}
+
+/// Rows of numbers in frame-of-reference encoding (Goldstein, Ramakrishnan and Shaft, "Compressing Relations and
+/// Indexes", 1998).
+///
+/// The block stores the lowest number of each column once. A row stores its differences from these numbers, each with
+/// as many bits as the column's largest difference needs. All rows have the same length, so each can be read directly.
+package struct PackedBlock: Sendable {
+    private var lowest: Packable.Columns
+    /// The bits of each column, 0 to 64.
+    private var widths = InlineArray<10, UInt8>(repeating: 0)
+    private var rowWidth: UInt16 = 0
+    private var words: [UInt64] = []
+
+    init(_ rows: ArraySlice<some Packable>) {
+        lowest = Packable.Columns(repeating: .max)
+        var highest = Packable.Columns(repeating: 0)
+        for row in rows {
+            let columns = row.columns
+            for column in columns.indices {
+                lowest[column] = min(lowest[column], columns[column])
+                highest[column] = max(highest[column], columns[column])
+            }
+        }
+        for column in widths.indices {
+            widths[column] = UInt8(UInt64.bitWidth - (highest[column] &- lowest[column]).leadingZeroBitCount)
+            rowWidth += UInt16(widths[column])
+        }
+        // A number is read from two adjacent words, so the last row needs a word after it.
+        words = [UInt64](repeating: 0, count: rows.count * Int(rowWidth) / 64 + 2)
+        for (index, row) in rows.enumerated() { write(row.columns, at: index) }
+    }
+
+    /// A range that contains all numbers of a column.
+    package func bounds(ofColumn column: Int) -> ClosedRange<UInt64> {
+        lowest[column]...lowest[column] + min(mask(column), .max - lowest[column])
+    }
+
+    /// The approximate memory of the block in bytes.
+    var byteCount: Int { MemoryLayout<Self>.stride + 48 + 8 * words.count }
+
+    subscript(row: Int) -> Packable.Columns {
+        var columns = lowest
+        var bit = row * Int(rowWidth)
+        for column in columns.indices where widths[column] > 0 {
+            columns[column] &+= UInt64(truncatingIfNeeded: pair(at: bit >> 6) &>> UInt128(bit & 63)) & mask(column)
+            bit += Int(widths[column])
+        }
+        return columns
+    }
+
+    /// Replaces a row. Returns false, and changes nothing, if a number is outside the bounds of its column.
+    mutating func replace(_ row: Int, with columns: Packable.Columns) -> Bool {
+        for column in columns.indices where !bounds(ofColumn: column).contains(columns[column]) { return false }
+        write(columns, at: row)
+        return true
+    }
+
+    private mutating func write(_ columns: Packable.Columns, at row: Int) {
+        var bit = row * Int(rowWidth)
+        for column in columns.indices where widths[column] > 0 {
+            let (word, shift) = (bit >> 6, UInt128(bit & 63))
+            let others = pair(at: word) & ~(UInt128(mask(column)) &<< shift)
+            let changed = others | UInt128(columns[column] &- lowest[column]) &<< shift
+            words[word] = UInt64(truncatingIfNeeded: changed)
+            words[word + 1] = UInt64(truncatingIfNeeded: changed &>> 64)
+            bit += Int(widths[column])
+        }
+    }
+
+    private func pair(at word: Int) -> UInt128 { UInt128(words[word]) | UInt128(words[word + 1]) &<< 64 }
+
+    private func mask(_ column: Int) -> UInt64 { ~(UInt64.max << widths[column]) }
+}

@@ -1,0 +1,135 @@
+import DequeModule
+
+/// A list that compresses its elements in blocks. Elements that are close to their neighbours need only a few bytes.
+///
+/// Appending and removing the first element take constant time. Reading an element does too, or logarithmic time after
+/// elements were removed from the middle.
+package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
+    /// The most elements in a block.
+    private static var blockSize: Int { 128 }
+
+    /// Elements are numbered in the order of appending, so removing the first one renumbers nothing.
+    private var blocks = Deque<(numbers: Range<Int>, rows: PackedBlock)>()
+    /// The numbers of the elements that are in blocks. The first block may also contain removed elements.
+    private var packed = 0..<0
+    /// The newest elements, which are not compressed yet.
+    private var tail: [Element] = []
+
+    package init() {}
+
+    package init(_ elements: some Sequence<Element>) {
+        for element in elements { append(element) }
+    }
+
+    package var startIndex: Int { 0 }
+    package var endIndex: Int { packed.count + tail.count }
+
+    /// The approximate memory of the elements in bytes.
+    package var byteCount: Int {
+        blocks.reduce(tail.capacity * MemoryLayout<Element>.stride) { $0 + $1.rows.byteCount }
+    }
+
+    package subscript(index: Int) -> Element {
+        get {
+            guard index < packed.count else { return tail[index - packed.count] }
+            let (block, row) = locate(index)
+            return Element(columns: blocks[block].rows[row])
+        }
+        set {
+            guard index < packed.count else { return tail[index - packed.count] = newValue }
+            let (block, row) = locate(index)
+            if blocks[block].rows.replace(row, with: newValue.columns) { return }
+            var elements = Self.unpack(blocks[block])
+            elements[row] = newValue
+            blocks[block].rows = PackedBlock(elements[...])
+        }
+    }
+
+    package mutating func append(_ element: Element) {
+        tail.append(element)
+        // Short lists have short tails to save memory. Long lists fill whole blocks to save time.
+        if tail.count >= Swift.min(Swift.max(packed.count / 8, 16), Self.blockSize) { packTail(keepingRest: true) }
+    }
+
+    package mutating func removeFirst() -> Element {
+        guard !packed.isEmpty else { return tail.removeFirst() }
+        let element = self[0]
+        packed = packed.dropFirst()
+        if blocks[0].numbers.upperBound == packed.lowerBound { blocks.removeFirst() }
+        return element
+    }
+
+    /// The indices of all elements, except those in blocks for which `mayMatch` returns false.
+    package func indices(inBlocksWhere mayMatch: (PackedBlock) -> Bool) -> some Sequence<Int> {
+        var ranges: [Range<Int>] = []
+        for (numbers, rows) in blocks where mayMatch(rows) {
+            ranges.append(Swift.max(0, numbers.lowerBound - packed.lowerBound)..<numbers.upperBound - packed.lowerBound)
+        }
+        ranges.append(packed.count..<endIndex)
+        return ranges.joined()
+    }
+
+    /// Removes the elements at ascending indices. Only their blocks and small neighbours are compressed again.
+    package mutating func remove(at indices: [Int]) {
+        guard !indices.isEmpty else { return }
+        let old = self
+        self = PackedList()
+        var removed = indices[...]
+        func keep(_ range: Range<Int>, in list: inout PackedList) {
+            for index in range {
+                if removed.first == index { removed.removeFirst() } else { list.append(old[index]) }
+            }
+        }
+        for (numbers, rows) in old.blocks {
+            let range = numbers.lowerBound - old.packed.lowerBound..<numbers.upperBound - old.packed.lowerBound
+            let isUntouched = range.lowerBound >= 0 && removed.first ?? .max >= range.upperBound
+            if isUntouched, range.count >= Self.blockSize / 2 {
+                packTail(keepingRest: false)
+                append(rows, count: range.count)
+            } else {
+                keep(range.clamped(to: old.indices), in: &self)
+            }
+        }
+        keep(old.packed.count..<old.endIndex, in: &self)
+    }
+
+    /// Moves the tail into blocks, and fills the last block first.
+    ///
+    /// - Parameter keepingRest: whether the elements that follow a full block stay in the tail.
+    private mutating func packTail(keepingRest: Bool) {
+        guard !tail.isEmpty else { return }
+        var rest = tail[...]
+        if let last = blocks.last, last.numbers.count < Self.blockSize {
+            let kept = last.numbers.clamped(to: packed).count
+            rest = Self.unpack(blocks.removeLast()).suffix(kept) + rest
+            packed = packed.dropLast(kept)
+        }
+        repeat {
+            let rows = rest.prefix(Self.blockSize)
+            append(PackedBlock(rows), count: rows.count)
+            rest = rest.dropFirst(rows.count)
+        } while !rest.isEmpty && !keepingRest
+        tail = Array(rest)
+    }
+
+    private mutating func append(_ rows: PackedBlock, count: Int) {
+        blocks.append((packed.upperBound..<packed.upperBound + count, rows))
+        packed = packed.lowerBound..<packed.upperBound + count
+    }
+
+    private static func unpack(_ block: (numbers: Range<Int>, rows: PackedBlock)) -> [Element] {
+        (0..<block.numbers.count).map { Element(columns: block.rows[$0]) }
+    }
+
+    private func locate(_ index: Int) -> (block: Int, row: Int) {
+        precondition(index >= 0, "an index is not negative")
+        let number = packed.lowerBound + index
+        // This is the right block if all earlier ones are full.
+        var (low, high) = ((number - blocks[0].numbers.lowerBound) / Self.blockSize, blocks.count - 1)
+        while number >= blocks[low].numbers.upperBound {
+            let middle = (low + high + 1) / 2
+            if number < blocks[middle].numbers.lowerBound { high = middle - 1 } else { low = middle }
+        }
+        return (low, number - blocks[low].numbers.lowerBound)
+    }
+}

@@ -1,0 +1,251 @@
+import Model
+
+/// The retained messages of one partition. Offsets, local sequences and times all ascend.
+struct PartitionIndex: Sendable {
+    let partition: Partition
+    /// The last known offset, retained or not.
+    private(set) var head: UInt64
+    private(set) var lastTime: HybridTime
+    private(set) var lastSequence: UInt64
+    /// Every message up to this offset was dropped by retention, or is older than anything this node has received.
+    private(set) var droppedThrough: UInt64
+    /// The local sequence of the last message that retention dropped.
+    private(set) var droppedSequence: UInt64 = 0
+    /// Offsets that were lost because of damage, ascending.
+    private(set) var lost: [ClosedRange<UInt64>] = []
+    private var storage = PackedList<Entry>()
+
+    init(partition: Partition, head: UInt64 = 0, droppedThrough: UInt64 = 0, lastTime: HybridTime = .zero) {
+        self.partition = partition
+        self.head = head
+        self.droppedThrough = droppedThrough
+        self.lastTime = lastTime
+        lastSequence = 0
+    }
+
+    var count: Int { storage.count }
+    var isEmpty: Bool { count == 0 }
+
+    subscript(index: Int) -> Entry {
+        get { storage[index] }
+        set { storage[index] = newValue }
+    }
+
+    /// Appends an entry. Returns false if its offset is already covered.
+    mutating func append(_ entry: Entry, holeAfter: UInt64?) -> Bool {
+        let previous = storage.last
+        let last = previous?.offset ?? droppedThrough
+        guard entry.offset > last else { return false }
+        if let holeAfter, lastSequence <= holeAfter, entry.offset > last + 1 {
+            lost.append(last + 1...entry.offset - 1)
+        }
+        // A copy of another node's message gets a time close to the original's, which can be earlier than that of the
+        // previous entry. Times must ascend.
+        var ordered = entry
+        ordered.time = max(entry.time, previous?.time ?? .zero)
+        storage.append(ordered)
+        head = max(head, entry.offset)
+        lastTime = max(lastTime, entry.time)
+        lastSequence = entry.sequence
+        return true
+    }
+
+    /// Inserts repaired entries, sorted by offset. Returns those that were inserted.
+    mutating func restore(_ entries: [Entry]) -> [Entry] {
+        var merged: [Entry] = []
+        merged.reserveCapacity(count + entries.count)
+        var taken: [Entry] = []
+        var next = 0
+        for entry in entries where entry.offset > droppedThrough {
+            while next < count, self[next].offset < entry.offset {
+                merged.append(self[next])
+                next += 1
+            }
+            if next < count, self[next].offset == entry.offset { continue }
+            if let last = merged.last, last.sequence >= entry.sequence || last.offset >= entry.offset { continue }
+            if next < count, self[next].sequence <= entry.sequence { continue }
+            merged.append(entry)
+            taken.append(entry)
+            removeLost(entry.offset)
+            head = max(head, entry.offset)
+            lastTime = max(lastTime, entry.time)
+            lastSequence = max(lastSequence, entry.sequence)
+        }
+        while next < count {
+            merged.append(self[next])
+            next += 1
+        }
+        storage = PackedList(merged)
+        return taken
+    }
+
+    /// Removes an offset from the lost ranges.
+    private mutating func removeLost(_ offset: UInt64) {
+        guard let index = lost.firstIndex(where: { $0.contains(offset) }) else { return }
+        let range = lost.remove(at: index)
+        var rest: [ClosedRange<UInt64>] = []
+        if range.lowerBound < offset { rest.append(range.lowerBound...offset - 1) }
+        if range.upperBound > offset { rest.append(offset + 1...range.upperBound) }
+        lost.insert(contentsOf: rest, at: index)
+    }
+
+    /// Raises the head to `offset`, even if no message up to there is retained.
+    mutating func advanceHead(to offset: UInt64, time: HybridTime) {
+        head = max(head, offset)
+        lastTime = max(lastTime, time)
+    }
+
+    /// Marks the offsets between the last retained message and `head` as lost.
+    mutating func markTailLost() {
+        let last = isEmpty ? droppedThrough : self[count - 1].offset
+        if head > last { lost.append(last + 1...head) }
+    }
+
+    mutating func removeFirst() -> Entry {
+        let entry = storage.removeFirst()
+        droppedThrough = max(droppedThrough, entry.offset)
+        droppedSequence = entry.sequence
+        if let range = lost.first, range.upperBound <= droppedThrough { lost.removeFirst() }
+        return entry
+    }
+
+    /// Removes the entries at ascending indices, and returns them.
+    mutating func remove(at indices: [Int]) -> [Entry] {
+        let removed = indices.map { storage[$0] }
+        // Entries at the front count as dropped by retention.
+        let leading = indices.indices.first { indices[$0] != $0 } ?? indices.count
+        for _ in 0..<leading { _ = removeFirst() }
+        storage.remove(at: indices.dropFirst(leading).map { $0 - leading })
+        return removed
+    }
+
+    /// The indices of the entries in a segment, ascending.
+    func indices(inSegment segment: UInt32) -> [Int] {
+        storage.indices { $0.bounds(ofColumn: Entry.Column.segment).contains(UInt64(segment)) }
+            .filter { storage[$0].segment == segment }
+    }
+
+    /// The indices of the entries that have expired but are not marked yet, ascending.
+    func indices(expiredAt now: WallTime) -> [Int] {
+        let time = Entry.column(ofExpiry: now.milliseconds)
+        return storage.indices { $0.bounds(ofColumn: Entry.Column.expiry).lowerBound <= time }
+            .filter { index in
+                let entry = storage[index]
+                return entry.isExpired(at: now) && !entry.flags.contains(.expired)
+            }
+    }
+
+    /// Binary search: the index of the first entry for which `isAfter` returns true. It must return false for all
+    /// entries before that one.
+    func firstIndex(where isAfter: (Entry) -> Bool) -> Int {
+        var low = 0
+        var high = count
+        while low < high {
+            let middle = (low + high) / 2
+            if isAfter(self[middle]) { high = middle } else { low = middle + 1 }
+        }
+        return low
+    }
+
+    /// The index of the entry with this local sequence.
+    func index(of sequence: UInt64) -> Int? {
+        guard let first = storage.first, first.sequence <= sequence else { return nil }
+        let index = firstIndex { $0.sequence >= sequence }
+        return index < count && self[index].sequence == sequence ? index : nil
+    }
+
+    /// The missing offsets from `from` to `to`, split into lost ranges and ranges that are missing for `reason`.
+    func gaps(from: UInt64, to: UInt64, otherwise reason: Gap.Reason) -> [Gap] {
+        var gaps: [Gap] = []
+        var next = from
+        for range in lost where range.upperBound >= next && range.lowerBound <= to && next <= to {
+            if range.lowerBound > next {
+                gaps.append(Gap(partition: partition, from: next, to: range.lowerBound - 1, reason: reason))
+                next = range.lowerBound
+            }
+            let end = min(range.upperBound, to)
+            gaps.append(Gap(partition: partition, from: next, to: end, reason: .lost))
+            next = end + 1
+        }
+        if next <= to { gaps.append(Gap(partition: partition, from: next, to: to, reason: reason)) }
+        return gaps
+    }
+}
+
+extension PartitionIndex {
+    /// Encodes the partition. ``init(from:segments:)`` reads it.
+    ///
+    /// - Parameter segments: maps each segment's number in this run to its number in the file.
+    func encode(into writer: inout ByteWriter, segments: [UInt32: UInt32]) {
+        writer.origin(partition.origin)
+        writer.varint(UInt64(partition.generation))
+        for number in [head, lastTime.rawValue, lastSequence, droppedThrough, droppedSequence] { writer.varint(number) }
+        writer.varint(UInt64(lost.count))
+        for range in lost {
+            writer.varint(range.lowerBound)
+            writer.varint(range.upperBound)
+        }
+        writer.varint(UInt64(count))
+        // Ascending values are stored as differences.
+        var last: (sequence: UInt64, time: UInt64, offset: UInt64) = (0, 0, 0)
+        var segment: (number: UInt32, inFile: UInt32) = (0, 0)
+        for entry in storage {
+            if entry.segment != segment.number { segment = (entry.segment, segments[entry.segment] ?? 0) }
+            writer.varint(entry.sequence &- last.sequence)
+            writer.varint(entry.time.rawValue &- last.time)
+            writer.varint(entry.offset &- last.offset)
+            writer.varint(entry.expiry == .max ? 0 : UInt64(bitPattern: entry.expiry) &+ 1)
+            writer.varint(UInt64(segment.inFile))
+            writer.varint(UInt64(entry.position))
+            writer.varint(UInt64(entry.size))
+            writer.varint(UInt64(entry.payloadSize))
+            writer.u8(entry.flags.rawValue)
+            last = (entry.sequence, entry.time.rawValue, entry.offset)
+        }
+    }
+
+    /// - Parameter segments: the lengths of the segments. Segment 1 in the file is at index 0.
+    init(from reader: inout ByteReader, segments: [Int]) throws(FormatError) {
+        let origin = try reader.origin()
+        partition = Partition(origin: origin, generation: try reader.generation())
+        head = try reader.ordinal()
+        lastTime = HybridTime(rawValue: try reader.varint())
+        lastSequence = try reader.ordinal()
+        droppedThrough = try reader.ordinal()
+        droppedSequence = try reader.ordinal()
+        for _ in 0..<(try reader.count(upTo: reader.remaining)) {
+            let (lower, upper) = (try reader.ordinal(), try reader.ordinal())
+            guard lower <= upper else { throw .invalid("range of lost offsets") }
+            lost.append(lower...upper)
+        }
+        let count = try reader.count(upTo: reader.remaining)
+        var last: (sequence: UInt64, time: UInt64, offset: UInt64) = (0, 0, 0)
+        for _ in 0..<count {
+            last.sequence &+= try reader.varint()
+            last.time &+= try reader.varint()
+            last.offset &+= try reader.varint()
+            let expiry = try reader.varint()
+            let segment = try reader.index(in: 1..<segments.count + 1)
+            let length = segments[segment - 1]
+            let (position, size) = (try reader.count(upTo: length), try reader.count(upTo: length))
+            let payloadSize = try reader.count(upTo: length)
+            guard last.sequence < ByteReader.ordinalLimit, last.offset < ByteReader.ordinalLimit, position + size <= length
+            else { throw .invalid("place of a message") }
+            storage.append(
+                Entry(
+                    sequence: last.sequence, time: HybridTime(rawValue: last.time), offset: last.offset,
+                    expiry: expiry == 0 ? .max : Int64(bitPattern: expiry &- 1), segment: UInt32(segment),
+                    position: UInt32(position), size: UInt32(size), payloadSize: UInt32(payloadSize),
+                    flags: Entry.Flags(rawValue: try reader.u8())))
+        }
+    }
+}
+
+extension ByteReader {
+    /// Reads a varint that must be in `range`.
+    mutating func index(in range: Range<Int>) throws(FormatError) -> Int {
+        let index = try count(upTo: .max)
+        guard range.contains(index) else { throw .invalid("index") }
+        return index
+    }
+}
