@@ -25,11 +25,7 @@ package final class FrontLoop {
     /// Sends the same bytes to many sockets with one system call; nil if io_uring is unavailable, not faster, or
     /// disabled.
     let sendRing: SendRing?
-    /// The frames written in this tick to one list; nil if there are none, or if this tick writes to several lists.
-    var batch: SharedBatch?
-    var batchCount: UInt64 = 0
-    /// Whether this tick has written to more than one list.
-    var isTickMixed = false
+    var batches = SharedBatches()
     var isFlushScheduled = false
     /// Connections with frames in their own queues.
     var unflushed: [ClientConnection] = []

@@ -43,17 +43,6 @@ extension ClientConnection {
         channel.eventLoop.execute { channel.close(promise: nil) }
     }
 
-    /// Excludes this connection from a shared batch: it has received the frames in its own queue, or must not receive
-    /// them.
-    func exclude(from batch: UInt64) {
-        outbound.excludedFrom = batch
-        guard let connection, outbound.isDirect else { return }
-        loop.stopDirectSend(connection)
-        needsFlush()
-    }
-
-    var excludedFrom: UInt64 { outbound.excludedFrom }
-
     func needsFlush() {
         guard !outbound.isFlushPending else { return }
         outbound.isFlushPending = true
@@ -115,7 +104,7 @@ extension ClientConnection {
     /// Allows direct sends to the socket again, if nothing else is waiting for it.
     private func allowDirectSend() {
         guard let connection, let descriptor = outbound.descriptor, stage == .open, outbound.isDirect,
-            outbound.queue.isEmpty, loop.batch?.number != outbound.excludedFrom || loop.batch == nil
+            outbound.queue.isEmpty
         else { return }
         loop.allowDirectSend(connection, descriptor)
     }

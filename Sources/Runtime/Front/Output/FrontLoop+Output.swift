@@ -5,39 +5,33 @@ import NIOCore
 /// Output of a loop: sends the bytes that ``WireForm`` describes. The frames of one tick are sent together at its end,
 /// with one system call per connection.
 ///
-/// While a tick writes to one list only, its frames are in a ``SharedBatch``. Once it writes to a second list, each
-/// receiver gets a queue of its own until the tick ends.
+/// Until then, the frames of each list are in one of the ``SharedBatches``.
 extension FrontLoop {
     /// Writes a message to the members of a list that share whole frames.
     func writeFrames(_ item: Sequenced, to members: Hub.List, of list: ListID) {
-        if let open = batch, open.list != list {
-            distribute(open)
-            isTickMixed = true
-        }
-        if isTickMixed { return writeSeparately(item, to: members) }
-        if batch == nil {
-            batchCount += 1
-            batch = SharedBatch(list: list, number: batchCount)
-            scheduleFlush()
-        }
+        let batch = batches[list] ?? openBatch(for: members, of: list)
         for form in members.formsInUse {
             guard let frame = frame(of: item, in: form) else { continue }
-            batch?.append(frame, in: form)
-            for connection in batch?.excluded ?? [] {
-                if let client = client(connection), client.form == form { client.enqueue(frame) }
+            batch.append(frame, in: form)
+            for connection in batch.excluded {
+                if let client = client(connection), client.form == form { client.write(frame) }
             }
         }
-        batch?.countFrame()
-        if let open = batch, open.byteCount > SharedBatch.byteLimit { sendBatch() }
+        batch.countFrame()
+        if batch.byteCount > SharedBatch.byteLimit { sendBatch(of: list) }
     }
 
-    private func writeSeparately(_ item: Sequenced, to members: Hub.List) {
+    private func openBatch(for members: Hub.List, of list: ListID) -> SharedBatch {
+        let batch = batches.open(list)
         for form in members.formsInUse {
-            guard let frame = frame(of: item, in: form) else { continue }
-            for (index, connection) in members.connections.enumerated() where members.forms[index] == form {
-                client(connection)?.enqueue(frame)
+            guard case .frame = forms[Int(form)] else { continue }
+            for (connection, itsForm) in zip(members.connections, members.forms) where itsForm == form {
+                excludeFromBatch(connection)
+                batches[awaitedBy: connection] = list
             }
         }
+        scheduleFlush()
+        return batch
     }
 
     // MARK: Lists
@@ -46,46 +40,30 @@ extension FrontLoop {
         if case .branch = owner(connection) { return hub.join(list, connection, index(of: .branch)) }
         guard let client = client(connection) else { return }
         hub.join(list, connection, client.form)
-        guard let open = batch, open.list == list else { return }
         // The frames in the batch were written before this connection joined, so it must not get them.
-        client.exclude(from: open.number)
-        batch?.exclude(connection)
+        batches[list]?.exclude(connection)
     }
 
     func leave(_ list: ListID, _ connection: ConnectionID) {
-        if batch?.list == list {
-            excludeFromBatch(connection)
-            batch?.forget(connection)
-        }
+        if batches[awaitedBy: connection] == list { excludeFromBatch(connection) }
+        batches[list]?.forget(connection)
         hub.leave(list, connection)
     }
 
     func dropList(_ list: ListID) {
-        if batch?.list == list { sendBatch() }
+        sendBatch(of: list)
         hub.drop(list)
     }
 
-    /// Moves the open batch's frames into the connection's own queue, because something else is about to be written to
-    /// it.
+    /// Copies the batch that a connection waits for into its own queue, because something else is about to be written
+    /// to it.
+    @inline(__always)
     func excludeFromBatch(_ connection: ConnectionID) {
-        guard let open = batch, let members = hub.members(of: open.list), members.contains(connection),
-            let client = client(connection), client.excludedFrom != open.number
-        else { return }
-        batch?.exclude(connection)
-        client.exclude(from: open.number)
-        if let bytes = open.bytes(in: client.form) { client.enqueue(bytes, frames: open.frameCount) }
-    }
-
-    /// Ends a batch by copying its frames to the receivers' own queues.
-    private func distribute(_ open: SharedBatch) {
-        batch = nil
-        guard let members = hub.members(of: open.list) else { return }
-        for (index, connection) in members.connections.enumerated() {
-            guard let client = client(connection), client.excludedFrom != open.number,
-                let bytes = open.bytes(in: members.forms[index])
-            else { continue }
-            client.enqueue(bytes, frames: open.frameCount)
-        }
+        guard let list = batches[awaitedBy: connection], let batch = batches[list] else { return }
+        batches[awaitedBy: connection] = nil
+        batch.exclude(connection)
+        guard let client = client(connection), let bytes = batch.bytes(in: client.form) else { return }
+        client.enqueue(bytes, frames: batch.frameCount)
     }
 
     // MARK: Sending
@@ -105,41 +83,40 @@ extension FrontLoop {
     /// Sends everything that was written in this tick.
     private func flush() {
         isFlushScheduled = false
-        sendBatch()
-        isTickMixed = false
+        for list in batches.removeOpened() { sendBatch(of: list) }
         var waiting: [ClientConnection] = []
         swap(&waiting, &unflushed)
         for connection in waiting { connection.flush() }
         endTurn()
     }
 
-    /// Sends the open batch to everybody on its list. Receivers with nothing else waiting get it directly through their
-    /// sockets.
-    private func sendBatch() {
-        guard let open = batch else { return }
-        batch = nil
-        guard let members = hub.members(of: open.list) else { return }
+    /// Sends the batch of a list to the members that wait for it. Those with an empty queue get it directly through
+    /// their sockets.
+    private func sendBatch(of list: ListID) {
+        guard let batch = batches.close(list), let members = hub.members(of: list) else { return }
+        var rest: [(ConnectionID, DirectSendOutcome?)] = []
         for form in members.formsInUse {
-            guard let bytes = open.bytes(in: form) else { continue }
-            let rest = bytes.withUnsafeReadableBytes { sendToAll(members, in: form, $0, frames: open.frameCount) }
-            for (connection, outcome) in rest {
-                guard let client = client(connection), client.excludedFrom != open.number else { continue }
-                switch outcome {
-                case nil: client.enqueue(bytes, frames: open.frameCount)
-                case .taken(let count): client.queueRest(of: bytes, after: count, frames: open.frameCount)
-                case .broken: client.closeBrokenSocket()
-                }
+            batch.bytes(in: form)?.withUnsafeReadableBytes {
+                rest += sendToAll(members, of: list, in: form, $0, frames: batch.frameCount)
+            }
+        }
+        for (connection, outcome) in rest {
+            guard let client = client(connection), let bytes = batch.bytes(in: client.form) else { continue }
+            switch outcome {
+            case nil: client.enqueue(bytes, frames: batch.frameCount)
+            case .taken(let count): client.queueRest(of: bytes, after: count, frames: batch.frameCount)
+            case .broken: client.closeBrokenSocket()
             }
         }
     }
 
-    /// The inner loop of fan-out: sends the bytes to each member with this form, many with one system call if io_uring
-    /// is in use.
+    /// The inner loop of fan-out: sends the bytes to each waiting member with this form, many with one system call if
+    /// io_uring is in use.
     ///
     /// - Returns: the members that did not accept everything. The outcome is nil if the connection does not allow
     ///   direct sends now.
     private func sendToAll(
-        _ members: Hub.List, in form: WireForm.Index, _ bytes: UnsafeRawBufferPointer, frames: Int
+        _ members: Hub.List, of list: ListID, in form: WireForm.Index, _ bytes: UnsafeRawBufferPointer, frames: Int
     ) -> [(ConnectionID, DirectSendOutcome?)] {
         var rest: [(ConnectionID, DirectSendOutcome?)] = []
         var sent: UInt64 = 0
@@ -154,6 +131,8 @@ extension FrontLoop {
                         }
                     }
                     for index in 0..<connections.count where forms[index] == form {
+                        guard batches[awaitedBy: connections[index]] == list else { continue }
+                        batches[awaitedBy: connections[index]] = nil
                         let descriptor = descriptors[Int(connections[index].index)]
                         guard descriptor != Self.noDirectSend else {
                             rest.append((connections[index], nil))

@@ -22,8 +22,6 @@ struct Outbound {
     /// Number of channel writes in progress. Not counted for connections without a direct way.
     var unfinishedWrites = 0
     var isFlushPending = false
-    /// The number of the shared batch from which this connection is excluded.
-    var excludedFrom: UInt64 = 0
 
     /// Whether the queue must be sent before the tick ends.
     var isFull: Bool { queuedBytes > Self.queueLimit || queue.count > Self.pieceLimit }

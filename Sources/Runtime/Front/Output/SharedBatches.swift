@@ -1,0 +1,80 @@
+import Broker
+import NIOCore
+
+/// The batches that one loop has not sent yet, at most one for each list of the ``Hub``.
+///
+/// The members of a list need no queues of their own: at the end of the tick, all get the bytes of the list's batch
+/// with one `send` each. A connection waits for at most one batch, which follows everything in its own queue. Before
+/// anything else is written to it, it is *excluded* from that batch, and the batch's frames are copied to its queue. So
+/// it receives everything in order.
+struct SharedBatches {
+    /// By the index of the list.
+    private var batches: [SharedBatch?] = []
+    /// The lists whose batches were opened in this tick, in order.
+    private var opened: [ListID] = []
+    /// The list whose batch a connection waits for, by the index of the connection.
+    private var awaited: [ListID?] = []
+
+    /// The open batch of a list; nil if it has none.
+    subscript(list: ListID) -> SharedBatch? { Int(list.index) < batches.count ? batches[Int(list.index)] : nil }
+
+    mutating func open(_ list: ListID) -> SharedBatch {
+        while batches.count <= Int(list.index) { batches.append(nil) }
+        let batch = SharedBatch()
+        batches[Int(list.index)] = batch
+        opened.append(list)
+        return batch
+    }
+
+    /// Removes and returns the open batch of a list.
+    mutating func close(_ list: ListID) -> SharedBatch? {
+        Int(list.index) < batches.count ? batches[Int(list.index)].take() : nil
+    }
+
+    /// Returns the lists whose batches were opened since the last call.
+    mutating func removeOpened() -> [ListID] {
+        defer { opened = [] }
+        return opened
+    }
+
+    /// The list whose batch a connection waits for; nil if there is none.
+    subscript(awaitedBy connection: ConnectionID) -> ListID? {
+        get { Int(connection.index) < awaited.count ? awaited[Int(connection.index)] : nil }
+        set {
+            while awaited.count <= Int(connection.index) { awaited.append(nil) }
+            awaited[Int(connection.index)] = newValue
+        }
+    }
+}
+
+/// The frames that one tick writes to one list, concatenated for each wire form.
+final class SharedBatch {
+    /// If a batch has more bytes than this, it is sent before the tick ends.
+    static let byteLimit = 131_072
+
+    private(set) var frameCount = 0
+    private(set) var byteCount = 0
+    /// Concatenated frames by wire form; nil if no member uses the form.
+    private var bytes: [ByteBuffer?] = []
+    /// The members of the list that get each frame through their own queues.
+    private(set) var excluded: [ConnectionID] = []
+
+    /// All frames so far in one wire form.
+    func bytes(in form: WireForm.Index) -> ByteBuffer? {
+        Int(form) < bytes.count ? bytes[Int(form)] : nil
+    }
+
+    /// Adds the frame of a message in one wire form.
+    func append(_ frame: ByteBuffer, in form: WireForm.Index) {
+        while bytes.count <= Int(form) { bytes.append(nil) }
+        byteCount += frame.readableBytes
+        if bytes[Int(form)]?.writeImmutableBuffer(frame) == nil { bytes[Int(form)] = frame }
+    }
+
+    /// Counts a message whose frames were added in all forms.
+    func countFrame() { frameCount += 1 }
+
+    func exclude(_ connection: ConnectionID) { excluded.append(connection) }
+
+    func forget(_ connection: ConnectionID) { excluded.removeAll { $0 == connection } }
+}
