@@ -46,3 +46,28 @@ def test_members_of_overlapping_rooms_get_every_message_in_order(node, connect_c
         events = [client.events.get(timeout=LIMIT) for _ in messages]
         assert [(event["topic"], event["data"]) for event in events] == messages
         client.expect_nothing_more()
+
+
+def test_compact_events_have_what_a_client_needs_to_resume(node, connect_client, topic):
+    full = connect_client(node)
+    full.create(topic)
+    full.subscribe(topic)
+
+    def subscribe(socket, **attributes):
+        socket.recv(LIMIT)
+        socket.send(json.dumps({"id": 1, "method": "subscribe", "attributes": {"topicName": topic, **attributes}}))
+        assert json.loads(socket.recv(LIMIT))["ok"]
+
+    def without(event, *keys):
+        assert set(keys) <= set(event)
+        return {key: value for key, value in event.items() if key not in keys}
+
+    with connect(f"{node.url}/live?encoding=compact") as socket:
+        subscribe(socket)
+        full.publish(topic, "first")
+        first = json.loads(socket.recv(LIMIT))
+        assert first == without(full.event(), "event", "source", "id", "timestamp")
+    full.publish(topic, "second", event="edited", key="k", messageId="m")
+    with connect(f"{node.url}/live?encoding=compact") as socket:
+        subscribe(socket, since={first["partition"]: first["offset"]})
+        assert json.loads(socket.recv(LIMIT)) == without(full.event(), "source", "id", "timestamp")

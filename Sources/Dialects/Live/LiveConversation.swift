@@ -17,15 +17,23 @@ import Model
 ///   response for each topic.
 /// - An anonymous user's name is `""`.
 package final class LiveConversation: TranslatingDialect {
-    /// How `data` is encoded in events.
-    package enum Variant: Sendable {
+    /// How events are encoded. A client chooses with the query parameter `encoding`.
+    package enum Variant: String, Sendable {
         /// The message as the publisher sent it.
         case plain
         /// The message in base64, as a string. Clients of Daptin ask for it with `?encoding=base64`.
         case base64
+        /// Like `plain`, but events have no `id`, `timestamp` and `source`, and `event` only if it is not the default.
+        case compact
     }
 
-    package var encoding: EventEncoding { variant == .plain ? Self.plainEvents : Self.base64Events }
+    package var encoding: EventEncoding {
+        switch variant {
+        case .plain: Self.plainEvents
+        case .base64: Self.base64Events
+        case .compact: Self.compactEvents
+        }
+    }
 
     // Keeps only this part of the context, because idle connections have a conversation too.
     private let node: ConversationContext.Node
@@ -34,11 +42,12 @@ package final class LiveConversation: TranslatingDialect {
 
     package init(_ context: ConversationContext, query: String) {
         node = context.node
-        variant = DialectTable.parameter("encoding", of: query) == "base64" ? .base64 : .plain
+        variant = DialectTable.parameter("encoding", of: query).flatMap { Variant(rawValue: String($0)) } ?? .plain
     }
 
     private static let plainEvents = EventEncoding(id: 1) { LiveEvents.text($0, .plain) }
     private static let base64Events = EventEncoding(id: 2) { LiveEvents.text($0, .base64) }
+    private static let compactEvents = EventEncoding(id: 4) { LiveEvents.text($0, .compact) }
 
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
@@ -59,7 +68,8 @@ package final class LiveConversation: TranslatingDialect {
     }
 
     package func encode(_ reply: Reply, to reference: RequestReference) -> [[UInt8]] {
-        let text = LiveReplies.text(reply, to: reference, variant)
+        // Replies are never compact, because paging through history needs the ids of messages.
+        let text = LiveReplies.text(reply, to: reference, variant == .compact ? .plain : variant)
         guard let number = reference.batch, reply.isLast else { return [text] }
         return batches.addResponse(text, to: number).map { [$0] } ?? []
     }

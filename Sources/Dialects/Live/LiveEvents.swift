@@ -19,16 +19,24 @@ enum LiveEvents {
         writer.string("event")
         writer.key("topic")
         writer.string(message.topic.text)
-        writer.key("event")
-        writer.string(message.event)
-        writer.key("source")
-        writer.string(message.source)
+        if variant != .compact || message.event != "new-message" {
+            writer.key("event")
+            writer.string(message.event)
+        }
+        if variant != .compact {
+            writer.key("source")
+            writer.string(message.source)
+        }
         writer.key("data")
         switch variant {
-        case .plain: writer.raw(data(of: message))
+        case .plain, .compact: writer.raw(data(of: message))
         case .base64: writer.string(base64Encode(data(of: message)))
         }
-        writePosition(record.partition(of: message), message.offset, record.time, to: &writer)
+        if variant == .compact {
+            writeOffset(record.partition(of: message), message.offset, to: &writer)
+        } else {
+            writePosition(record.partition(of: message), message.offset, record.time, to: &writer)
+        }
         if let key = message.key {
             writer.key("key")
             writer.string(key)
@@ -76,11 +84,15 @@ enum LiveEvents {
     ) {
         writer.key("id")
         writer.string(upTo: MessageIdentifier.length) { MessageIdentifier.write(partition.origin, time, to: $0) }
+        writeOffset(partition, offset, to: &writer)
+        writer.key("timestamp")
+        writer.string(upTo: Timestamp.limit) { Timestamp.write(time.wall, to: $0) }
+    }
+
+    private static func writeOffset(_ partition: Partition, _ offset: UInt64, to writer: inout JSONWriter) {
         writer.key("partition")
         writer.string(upTo: Partition.textLimit) { partition.write(to: $0) }
         writer.key("offset")
         writer.unsigned(offset)
-        writer.key("timestamp")
-        writer.string(upTo: Timestamp.limit) { Timestamp.write(time.wall, to: $0) }
     }
 }

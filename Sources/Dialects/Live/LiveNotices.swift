@@ -36,7 +36,7 @@ enum LiveNotices {
             writer.string("open")
             writer.key("data")
             switch variant {
-            case .plain: writer.raw(data.bytes)
+            case .plain, .compact: writer.raw(data.bytes)
             case .base64: writer.string(base64Encode(data.bytes))
             }
         }

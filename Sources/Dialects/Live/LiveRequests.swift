@@ -109,7 +109,7 @@ enum LiveRequests {
     private static func data(_ payload: [UInt8], _ variant: LiveConversation.Variant, to writer: inout JSONWriter) {
         writer.key("data")
         switch variant {
-        case .plain: writer.raw(payload)
+        case .plain, .compact: writer.raw(payload)
         case .base64: writer.string(base64Encode(payload))
         }
     }
