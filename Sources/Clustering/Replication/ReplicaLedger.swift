@@ -7,7 +7,9 @@ package protocol ReplicaLedger: AnyObject {
 
     /// Sequences records from peers in this order. Returns whether each record was accepted, and the last local
     /// sequence number.
-    func admit(_ records: [Record]) -> (taken: [Bool], sequence: UInt64)
+    ///
+    /// - Parameter isSyncDeferred: whether no publisher waits for the records to be synced.
+    func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64)
 
     /// Skips positions that no longer exist. Returns false if they do not follow what this node has.
     func skip(_ run: AbsentRun) -> Bool
@@ -34,4 +36,11 @@ package protocol ReplicaLedger: AnyObject {
 
     /// The last offsets of this node's own partitions in the memory topics that match one of the filters.
     func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark]
+}
+
+extension ReplicaLedger {
+    /// Sequences records from peers, which are then synced at once.
+    package func admit(_ records: [Record]) -> (taken: [Bool], sequence: UInt64) {
+        admit(records, isSyncDeferred: false)
+    }
 }

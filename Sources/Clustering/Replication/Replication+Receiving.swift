@@ -41,11 +41,12 @@ extension Replication {
         var records: [Record] = []
         var sequence: UInt64 = 0
         var early: [Slot: UInt64] = [:]
+        let isSyncDeferred = if case .deferSync? = items.last { true } else { false }
         func admit(_ replication: inout Replication) {
             guard !records.isEmpty else { return }
             replication.counters.recordsReceived += UInt64(records.count)
             let taken: [Bool]
-            (taken, sequence) = turn.ledger.admit(records)
+            (taken, sequence) = turn.ledger.admit(records, isSyncDeferred: isSyncDeferred)
             early.merge(replication.note(records, taken, on: index, in: &turn)) { max($0, $1) }
             records.removeAll()
         }
@@ -158,6 +159,7 @@ extension Replication {
         case .repair(let run): lanes[index].reads.repair(run)
         case .repaired(let run): repairs.answered(run, by: peer)
         case .clock(let time): turn.ledger.learn(time, of: peer)
+        case .deferSync: break  // It was applied to the records before it.
         }
     }
 

@@ -257,7 +257,9 @@ package struct Sequencer: Sendable {
     /// Sequences a peer's record if it is the next one in its journal.
     ///
     /// A system record without a position comes from a snapshot. It is merged by its time and origin.
-    package mutating func admit(_ record: Record, at wall: WallTime, into batch: inout [Sequenced]) -> Admission {
+    ///
+    /// - Parameter isSyncDeferred: whether no publisher waits for the record to be synced.
+    package mutating func admit(_ record: Record, isSyncDeferred: Bool = false, at wall: WallTime, into batch: inout [Sequenced]) -> Admission {
         guard record.origin != origin else { return .known }
         if record.position == 0 { return admitWithoutPosition(record, at: wall, into: &batch) }
         let held = vector[record.origin, record.slot]
@@ -269,7 +271,7 @@ package struct Sequencer: Sendable {
         guard record.position == held + 1 else { return .early }
         if record.slot != .system, record.seen > vector[record.origin, .system] { return .early }
         vector.advance(record.origin, record.slot, to: record.position)
-        appendPeerRecord(record, at: wall, into: &batch)
+        appendPeerRecord(record, isSyncDeferred: isSyncDeferred, at: wall, into: &batch)
         return .taken
     }
 
@@ -335,7 +337,7 @@ package struct Sequencer: Sendable {
         return .taken
     }
 
-    private mutating func appendPeerRecord(_ record: Record, at wall: WallTime, into batch: inout [Sequenced]) {
+    private mutating func appendPeerRecord(_ record: Record, isSyncDeferred: Bool = false, at wall: WallTime, into batch: inout [Sequenced]) {
         clock.observe(record.time, at: wall)
         sequence += 1
         let stamp = Stamp(time: record.time, origin: record.origin)
@@ -350,7 +352,7 @@ package struct Sequencer: Sendable {
                 Sequenced(
                     sequence: sequence, record: record,
                     isSilent: row.map { !$0.isNewest || isOver } ?? (visibility != .shown),
-                    isEarlierCopy: visibility == .earlierCopy, replacedReaders: row?.replaced))
+                    isEarlierCopy: visibility == .earlierCopy, isSyncDeferred: isSyncDeferred, replacedReaders: row?.replaced))
         case .topic(let change):
             let transition = registry.merge(change, stamp: stamp).map { withHeads($0) }
             if let transition { forgetEnded(transition) }

@@ -9,6 +9,7 @@
 /// - Version 5: nodes report their clocks; the deletion of a row contains its last value.
 /// - Version 6: one cursor entry can cover several runs of a node.
 /// - Version 7: the names of deleted topics can be replaced by fingerprints; nodes report who is connected to them.
+/// - Version 8: a frame says if no publisher waits for its records.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -16,7 +17,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...7)
+    package static let spoken = WireVersions(2...8)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which a registry can contain removed members.
@@ -40,6 +41,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let purges: UInt8 = 7
     /// The first version in which nodes report who is connected to them.
     package static let users: UInt8 = 7
+    /// The first version in which a frame can allow its receiver to sync later.
+    package static let deferredSyncs: UInt8 = 8
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

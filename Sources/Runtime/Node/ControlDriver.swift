@@ -57,6 +57,15 @@ package final class ControlDriver: Sendable {
         /// Limit of `quietBytes`: 1 MiB.
         static let quietByteLimit = 1 << 20
 
+        /// Adds records to the last input if that has records too, so that peers receive them in one frame.
+        mutating func append(sequenced batch: [Sequenced]) {
+            guard case .sequenced(var records)? = inputs.last else { return inputs.append(.sequenced(batch)) }
+            // Removes the other reference to the records, so that they grow without a copy.
+            inputs.removeLast()
+            records += batch
+            inputs.append(.sequenced(records))
+        }
+
         /// Requests a wakeup if there is a reason for one. Returns whether the caller must wake the loop.
         mutating func requestWake(if isUrgent: Bool = true) -> Bool {
             guard isUrgent, !isWakeRequested else { return false }
@@ -126,7 +135,7 @@ package final class ControlDriver: Sendable {
     /// - Parameter bytes: approximate size of the batch in memory.
     func enqueue(sequenced batch: [Sequenced], bytes: Int) -> Bool {
         inbox.withLock { inbox in
-            inbox.inputs.append(.sequenced(batch))
+            inbox.append(sequenced: batch)
             inbox.quietBytes += bytes
             return inbox.requestWake(if: inbox.hasLanes || inbox.quietBytes > Inbox.quietByteLimit)
         }

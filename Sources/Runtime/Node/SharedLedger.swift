@@ -252,10 +252,10 @@ package final class PeerLedger: ReplicaLedger, Sendable {
         origin = shared.origin
     }
 
-    package func admit(_ records: [Record]) -> (taken: [Bool], sequence: UInt64) {
+    package func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64) {
         let now = shared.now
         return shared.sequence(from: nil) { sequencer, batch in
-            let taken = records.map { sequencer.admit($0, at: now, into: &batch) == .taken }
+            let taken = records.map { sequencer.admit($0, isSyncDeferred: isSyncDeferred, at: now, into: &batch) == .taken }
             return (taken, sequencer.sequence)
         }
     }

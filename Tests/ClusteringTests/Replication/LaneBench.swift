@@ -17,8 +17,8 @@ final class BenchLedger: ReplicaLedger {
     var registry: Registry { sequencer.registry }
     var wall: WallTime { WallTime(milliseconds: 1_000) }
 
-    func admit(_ records: [Record]) -> (taken: [Bool], sequence: UInt64) {
-        let taken = records.map { sequencer.admit($0, at: WallTime(milliseconds: 1_000), into: &batch) == .taken }
+    func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64) {
+        let taken = records.map { sequencer.admit($0, isSyncDeferred: isSyncDeferred, at: WallTime(milliseconds: 1_000), into: &batch) == .taken }
         return (taken, sequencer.sequence)
     }
 
@@ -52,6 +52,8 @@ struct LaneEnd {
     /// The sizes of the frames and items that were too large for the bus.
     var refused: [Int] = []
     var reads: [(ReadPurpose, JournalRead)] = []
+    /// Everything that this node has sequenced.
+    var sequenced: [Sequenced] = []
     var replicatedThrough: UInt64 = 0
     var shifts: [PresenceShift] = []
     /// The peer messages that have arrived for this node's event loops.
@@ -89,6 +91,7 @@ struct LaneEnd {
         while !ledger.batch.isEmpty {
             let batch = ledger.batch
             ledger.batch = []
+            sequenced += batch
             replication.sequenced(batch, in: &turn)
         }
         for effect in turn.effects {

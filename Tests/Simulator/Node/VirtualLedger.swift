@@ -26,9 +26,9 @@ final class VirtualLedger: ReplicaLedger {
     var vector: VersionVector { sequencer.vector }
     var registry: Registry { sequencer.registry }
 
-    func admit(_ records: [Record]) -> (taken: [Bool], sequence: UInt64) {
+    func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64) {
         let taken = sequence { sequencer, wall, batch in
-            records.map { sequencer.admit($0, at: wall, into: &batch) == .taken }
+            records.map { sequencer.admit($0, isSyncDeferred: isSyncDeferred, at: wall, into: &batch) == .taken }
         }
         return (taken, sequencer.sequence)
     }

@@ -108,6 +108,8 @@ package struct RecordPush {
             hasPassedOver = true
             return false
         }
+        // Earlier items in the frame may be records from the log, and somebody may wait for those.
+        var mayDeferSync = body.isEmpty && body.version >= WireVersions.deferredSyncs
         while position < tail.end, !body.isFull {
             let entry = tail[position]
             guard entry.record.needs <= body.version else {
@@ -126,7 +128,9 @@ package struct RecordPush {
                 after[slot] = entry.record.position
             }
             body.append(.record(entry.record))
+            if !entry.isSyncDeferred { mayDeferSync = false }
         }
+        if mayDeferSync, !body.isEmpty, !body.isFull { body.append(.deferSync) }
         source = .tail(index: position)
         return body.isEmpty && !isOutdated
     }

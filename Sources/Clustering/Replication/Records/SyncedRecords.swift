@@ -1,3 +1,4 @@
+import DequeModule
 import Model
 
 /// Tracks which records this node has synced to disk, and which are waiting.
@@ -6,7 +7,7 @@ package struct SyncedRecords {
     package private(set) var vector: VersionVector
     /// The last synced local sequence number.
     package private(set) var through: UInt64
-    private var unsynced: [(sequence: UInt64, origin: Origin, slot: Slot, position: UInt64, bytes: Int)] = []
+    private var unsynced = Deque<(sequence: UInt64, origin: Origin, slot: Slot, position: UInt64, bytes: Int)>()
     /// The approximate size of the records that wait to be synced, in bytes.
     package private(set) var unsyncedBytes = 0
     /// Skipped positions. They take effect when everything up to the local sequence number is synced.
@@ -47,12 +48,11 @@ package struct SyncedRecords {
     package mutating func synced(through sequence: UInt64, at now: MonotonicTime) {
         if sequence > through { lastSync = now }
         through = max(through, sequence)
-        let done = unsynced.prefix { $0.sequence <= sequence }
-        for entry in done {
+        while let entry = unsynced.first, entry.sequence <= sequence {
+            unsynced.removeFirst()
             vector.advance(entry.origin, entry.slot, to: entry.position)
             unsyncedBytes -= entry.bytes
         }
-        unsynced.removeFirst(done.count)
         let passed = absent.prefix { $0.sequence <= sequence }
         for entry in passed { vector.advance(entry.run.origin, entry.run.slot, to: entry.run.to) }
         absent.removeFirst(passed.count)

@@ -2,7 +2,7 @@ import Model
 
 /// The items of a frame that is being written. Items that are too large for the bus are refused.
 package struct FrameBody {
-    private var writer = ByteWriter(reservingCapacity: 4_096)
+    private var writer = ByteWriter(reservingCapacity: 256)
     /// The version of the lane format in which the items are encoded.
     package let version: UInt8
     /// The maximum size of an item, in bytes.

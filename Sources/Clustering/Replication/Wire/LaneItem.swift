@@ -47,6 +47,8 @@ package enum LaneItem: Sendable {
     case repaired(AbsentRun)
     /// The time on the sender's clock.
     case clock(WallTime)
+    /// Ends a frame whose records no publisher waits for. The receiver may sync them later, together with others.
+    case deferSync
 }
 
 extension LaneItem {
@@ -63,6 +65,7 @@ extension LaneItem {
         case .peerMessage: WireVersions.peerMessages
         case .repair, .repaired: WireVersions.repairs
         case .clock: WireVersions.clocks
+        case .deferSync: WireVersions.deferredSyncs
         default: WireVersions.spoken.lowest
         }
     }

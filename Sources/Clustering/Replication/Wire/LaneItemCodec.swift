@@ -90,6 +90,7 @@ extension LaneItem {
         case .clock(let time):
             writer.u8(21)
             writer.varint(UInt64(clamping: time.milliseconds))
+        case .deferSync: writer.u8(23)
         }
     }
 
@@ -149,6 +150,7 @@ extension LaneItem {
             guard let message = record.message, message.isRowEnd else { throw .invalid("former value of no row") }
             return .record(record.with(.message(message.withFormer(former))))
         case 21: return .clock(WallTime(milliseconds: Int64(clamping: try reader.varint())))
+        case 23: return .deferSync
         case let kind: throw .invalid("lane item kind \(kind)")
         }
     }
