@@ -11,7 +11,7 @@ extension Shard {
         _ feed: TopicFeed, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         sessions[sessionIndex].feeds[topic] = feed
-        topics[topic].addFollower(sessionIndex)
+        topics.addFollower(sessionIndex, of: topic)
         enter(feed.stage, sessionIndex, topic, &turn)
     }
 
@@ -28,7 +28,7 @@ extension Shard {
     /// Makes a session stop following a topic.
     mutating func unfollow(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let feed = sessions[sessionIndex].feeds.removeValue(forKey: topic) else { return }
-        topics[topic].removeFollower(sessionIndex)
+        topics.removeFollower(sessionIndex, of: topic)
         if !tasks.activations.isEmpty { tasks.activations[sessions[sessionIndex].connection]?.forget(topic) }
         if feed.isNoticeScheduled { turn.cancel(.cursorNotice(sessions[sessionIndex].connection, topic)) }
         exit(feed.stage, sessionIndex, topic, &turn)

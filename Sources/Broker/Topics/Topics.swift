@@ -13,6 +13,8 @@ package struct Topics {
     private var indexes: [TopicName: TopicIndex] = [:]
     /// The names of the topics, in order.
     private(set) var names = TopicNames()
+    /// The topics that have at least one follower.
+    private var followed: Set<TopicIndex> = []
     private var freeIndexes: [TopicIndex] = []
     private var freeLists: [ListID] = []
     private var listCount: UInt32 = 0
@@ -38,9 +40,17 @@ package struct Topics {
 
     /// How many connections follow each topic; topics that nobody follows are left out.
     package var followerCounts: [TopicName: UInt64] {
-        var counts: [TopicName: UInt64] = [:]
-        for case let topic? in states where topic.followerCount > 0 { counts[topic.name] = UInt64(topic.followerCount) }
-        return counts
+        Dictionary(uniqueKeysWithValues: followed.lazy.map { (self[$0].name, UInt64(self[$0].followerCount)) })
+    }
+
+    mutating func addFollower(_ session: SessionIndex, of topic: TopicIndex) {
+        self[topic].addFollower(session)
+        followed.insert(topic)
+    }
+
+    mutating func removeFollower(_ session: SessionIndex, of topic: TopicIndex) {
+        self[topic].removeFollower(session)
+        if self[topic].followerCount == 0 { followed.remove(topic) }
     }
 
     /// Adds a topic whose messages up to `heads` have been delivered.
@@ -65,6 +75,7 @@ package struct Topics {
         guard let name = states[topic.rawValue]?.name else { return }
         states[topic.rawValue] = nil
         indexes[name] = nil
+        followed.remove(topic)
         names.remove(name)
         freeIndexes.append(topic)
     }

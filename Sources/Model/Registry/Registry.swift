@@ -38,10 +38,13 @@ package struct Registry: Equatable, Sendable {
     package var liveTopics: [TopicDefinition] { sortedEntries.compactMap(\.live) }
 
     /// The number of existing topics.
-    package var liveCount: Int { entries.values.count { $0.live != nil } }
+    package private(set) var liveCount = 0
 
     /// The number of topics without system topics (`$…`).
-    package var publicCount: Int { entries.count { !$0.key.isSystem && $0.value.live != nil } }
+    package private(set) var publicCount = 0
+
+    /// The number of deleted topics whose names are kept.
+    package private(set) var deletedCount = 0
 
     /// Merges a change. Returns the topic's definition before and after it, or nil if the change has no effect.
     @discardableResult
@@ -115,16 +118,26 @@ package struct Registry: Equatable, Sendable {
         let known = entries[name]
         var entry = known ?? entry(name) ?? TopicEntry(name: name)
         let before = entry.live
+        if let known { count(known, -1) }
         change(&entry)
         if forgotten != nil, entry.generations.isEmpty {
             entries[name] = nil
             forgotten!.forget(name, ended: entry.ended)
         } else {
             entries[name] = entry
+            count(entry, 1)
             if known == nil { forgotten?.learn(name) }
         }
         let after = entry.live
         return before == after ? nil : TopicTransition(name: name, before: before, after: after)
+    }
+
+    /// Keeps the numbers of topics up to date. Counting on demand would block all publishes for too long.
+    private mutating func count(_ entry: TopicEntry, _ change: Int) {
+        if entry.generations.isEmpty { deletedCount += change }
+        guard entry.live != nil else { return }
+        liveCount += change
+        if !entry.name.isSystem { publicCount += change }
     }
 }
 
@@ -135,9 +148,6 @@ extension Registry {
 
     /// The number of deleted topics whose names are forgotten.
     package var forgottenCount: Int { forgotten?.count ?? 0 }
-
-    /// The number of deleted topics whose names are kept.
-    package var deletedCount: Int { entries.values.count { $0.generations.isEmpty } }
 
     /// The highest deleted generation of a topic; 0 if none was deleted.
     package func ended(_ name: TopicName) -> UInt32 {
@@ -195,6 +205,7 @@ extension Registry {
             }
         }
         forgotten = names
+        deletedCount = 0
         // Filtering creates a new dictionary, which allocates only what it needs.
         entries = entries.filter { !$0.value.generations.isEmpty }
     }

@@ -51,6 +51,9 @@ package struct TopicEntry: Equatable, Sendable {
         return nil
     }
 
+    /// Whether any generation limits its retention.
+    package var hasRetention: Bool { generations.contains { $0.settings?.value.retention ?? .unlimited != .unlimited } }
+
     /// The changes that recreate this entry, each with its original stamp. A snapshot sends them.
     package var retold: [(change: TopicChange, stamp: Stamp)] {
         var changes: [(change: TopicChange, stamp: Stamp)] = []

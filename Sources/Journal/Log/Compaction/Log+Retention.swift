@@ -48,8 +48,11 @@ extension Log {
     /// Applies all retention limits and times to live.
     mutating func applyLimits(at now: WallTime) -> CompactionSummary {
         var done = CompactionSummary()
-        for key in Array(topics.keys) {
-            enforceRetention(on: key, at: now)
+        for entry in registry.entries.values {
+            guard entry.hasRetention, let topic = entry.live else { continue }
+            enforceRetention(on: TopicGeneration(name: topic.name, generation: topic.generation), at: now)
+        }
+        for key in topics.compactMap({ $0.value.needsMaintenance ? $0.key : nil }) {
             let expired = topics[key]!.expire(at: now)
             for entry in expired where entry.segment > 0 && !entry.flags.contains(.damaged) {
                 segments.subtractLiveBytes(Int(entry.size), from: entry.segment)

@@ -336,9 +336,14 @@ struct MessageIndex: Sendable {
         return rows.isEmpty ? gaps : gaps.filter { $0.reason == .lost }
     }
 
+    /// Whether messages can expire, rows can be superseded, or ids must be pruned.
+    var needsMaintenance: Bool { expiring > 0 || !rows.isEmpty || hasMostlyDroppedIDs }
+
+    private var hasMostlyDroppedIDs: Bool { duplicates.allocatedCount > 2 * count + 1_024 }
+
     /// Forgets the ids of dropped messages once they are the majority.
     mutating func pruneDuplicates() {
-        guard duplicates.allocatedCount > 2 * count + 1_024 else { return }
+        guard hasMostlyDroppedIDs else { return }
         duplicates.prune { [partitions] copy in partitions[copy.partition].index(of: copy.sequence) != nil }
     }
 
