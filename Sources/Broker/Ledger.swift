@@ -27,13 +27,13 @@ package protocol Ledger: AnyObject {
     func endTurn()
 
     /// Removes and returns all records in this loop's mailbox, ordered by local sequence number.
-    func take() -> [Sequenced]
+    func drainMailbox() -> [Sequenced]
 
     /// Removes and returns the first `count` records in this loop's mailbox, or all if there are fewer.
     ///
     /// - Returns: the records, and whether more are left. If so, the caller must come back for them, because new
     ///   records do not wake it.
-    func take(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool)
+    func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool)
 
     /// The heads of topics, and all records that are in this loop's mailbox at the same moment.
     ///
@@ -44,7 +44,7 @@ package protocol Ledger: AnyObject {
 
 extension Ledger {
     /// The default for ledgers with small mailboxes: always returns everything.
-    package func take(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) { (take(), false) }
+    package func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) { (drainMailbox(), false) }
 
     /// The default for ledgers that defer no work.
     package func endTurn() {}

@@ -146,7 +146,7 @@ package struct ControlPlane {
             membership.advance(to: now, into: &membershipEffects)
             replication.advance(in: &turn)
         }
-        settle(&turn, into: &effects)
+        collectEffects(&turn, into: &effects)
     }
 
     /// Tells the event loops which peers are alive, if that has changed.
@@ -168,7 +168,7 @@ package struct ControlPlane {
     }
 
     /// Converts the effects of membership and replication. Tells replication which members have changed.
-    private mutating func settle(_ turn: inout ReplicationTurn, into effects: inout [Effect]) {
+    private mutating func collectEffects(_ turn: inout ReplicationTurn, into effects: inout [Effect]) {
         for effect in membershipEffects {
             switch effect {
             case .send(let packet, let node, let boot, let hostPort):

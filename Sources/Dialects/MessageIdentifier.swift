@@ -40,6 +40,6 @@ package enum MessageIdentifier {
         encoder.append(origin.node.rawValue)
         encoder.append(origin.epoch.rawValue)
         encoder.append(time.rawValue)
-        return encoder.finish()
+        return encoder.flush()
     }
 }

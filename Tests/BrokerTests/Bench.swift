@@ -50,7 +50,7 @@ final class Bench {
         var heads: [TopicName: Cursor] = [:]
         let topics = ledger.registry.sortedEntries.compactMap(\.live)
         for topic in topics { heads[topic.name] = ledger.head(topic.name) }
-        _ = ledger.take()
+        _ = ledger.drainMailbox()
         shard = Shard(
             settings: settings, access: access, ledger: ledger, place: ShardLocation(origin: ledger.home, loop: 0, loops: 1),
             topics: topics, heads: heads, deliveredThrough: ledger.sequence)
@@ -86,7 +86,7 @@ final class Bench {
         mostChangesOfLists = max(mostChangesOfLists, changes)
         while !localPeerMessages.isEmpty {
             let peerMessage = localPeerMessages.removeFirst()
-            run { $0.receive(peerMessage, at: now, into: &$1) }
+            run { $0.route(peerMessage, at: now, into: &$1) }
         }
     }
 
@@ -122,12 +122,12 @@ final class Bench {
     ) {
         let reference = RequestReference(id: id.map { Array($0.utf8) }, method: "test", wantsReply: wantsReply)
         run {
-            $0.receive(
+            $0.execute(
                 Request(reference: reference, command: command), from: connection, at: now, into: &$1)
         }
     }
 
-    func deliver() { run { $0.deliver(ledger.take(), at: now, into: &$1) } }
+    func deliver() { run { $0.deliver(ledger.drainMailbox(), at: now, into: &$1) } }
 
     /// Answers the oldest read, or the one at the given index.
     func answerRead(_ index: Int = 0) {

@@ -88,7 +88,7 @@ struct CommandAccessTests {
         roles["reader"] = [Grant([.read], on: [.everything])]
         roles["worker"] = [Grant([.read, .consume], on: [.everything])]
         let bench = Bench(access: AccessPolicy(roles: roles))
-        bench.run { $0.begin(at: bench.now, into: &$1) }
+        bench.run { $0.startQueueGroups(at: bench.now, into: &$1) }
         return bench
     }
 

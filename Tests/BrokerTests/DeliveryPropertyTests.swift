@@ -213,7 +213,7 @@ private struct Interleaving {
                 filters: reader.filters, conditions: conditions, since: reader.filters.count == 1 ? since : nil))
         if reader.filters.count > 1 { (reader.places, reader.given) = ([:], [:]) }
         bench.run {
-            $0.receive(
+            $0.execute(
                 Request(reference: RequestReference(id: nil, method: "subscribe"), command: command), from: connection,
                 at: bench.now, into: &$1)
         }

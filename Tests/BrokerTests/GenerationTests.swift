@@ -84,7 +84,7 @@ extension GroupTests {
         other.publish("work", "secret")
         other.deliver()
         let secret = try #require(peerMessage)
-        bench.run { $0.receive(secret, at: bench.now, into: &$1) }
+        bench.run { $0.route(secret, at: bench.now, into: &$1) }
         #expect(given(bench, member).isEmpty)
     }
 }

@@ -11,7 +11,7 @@ struct GroupTests {
         var settings = ShardSettings()
         change(&settings)
         let bench = Bench(settings: settings, ledger: ledger)
-        bench.run { $0.begin(at: bench.now, into: &$1) }
+        bench.run { $0.startQueueGroups(at: bench.now, into: &$1) }
         bench.settle()
         return bench
     }

@@ -45,7 +45,7 @@ struct PublishingTests {
                     reference: RequestReference(id: nil, method: "test"), command: command)
             )
         }
-        bench.run { $0.receive(requests, at: bench.now, into: &$1) }
+        bench.run { $0.execute(requests, at: bench.now, into: &$1) }
         #expect(
             bench.lines(client) == [
                 "opened alice", "published t A:1 accepted",

@@ -235,9 +235,9 @@ struct RequestTests {
             Issue.record("the far one was not asked")
             return
         }
-        bench.run { $0.receive(.unanswered(peerMessage.id, .absent, from: "stranger"), at: bench.now, into: &$1) }
+        bench.run { $0.route(.unanswered(peerMessage.id, .absent, from: "stranger"), at: bench.now, into: &$1) }
         #expect(bench.lines(client) == [])
-        bench.run { $0.receive(.unanswered(peerMessage.id, .absent, from: "far"), at: bench.now, into: &$1) }
+        bench.run { $0.route(.unanswered(peerMessage.id, .absent, from: "far"), at: bench.now, into: &$1) }
         #expect(bench.lines(client).map { $0.prefix(28) } == ["refused RATE_LIMIT_EXCEEDED:"])
     }
 
@@ -273,7 +273,7 @@ struct RequestTests {
         let shown = RoutedRequest(
             id: asker, connection: responder.client, session: "s0", topic: topic("work"), user: "bob",
             timeout: .seconds(30), payload: [49])
-        bench.run { $0.receive(.request(shown), at: bench.now, into: &$1) }
+        bench.run { $0.route(.request(shown), at: bench.now, into: &$1) }
         bench.send(
             .reply(Command.RequestReply(replyTo: responder.numbers[0], failure: "broken")), from: responder.client)
         #expect(bench.peerMessages.allSatisfy { $0.node == NodeID(rawValue: 2) && $0.loop == 1 })
@@ -297,9 +297,9 @@ struct RequestTests {
             let told: [PeerMessage] = [
                 .failed(request.id, "broken", from: "far"), .unanswered(request.id, .gone, from: "far"),
             ]
-            home.run { $0.receive(.failed(request.id, "forged", from: "stranger"), at: home.now, into: &$1) }
+            home.run { $0.route(.failed(request.id, "forged", from: "stranger"), at: home.now, into: &$1) }
             #expect(home.lines(client) == [])
-            for peerMessage in told[(understands ? 0 : 1)...] { home.run { $0.receive(peerMessage, at: home.now, into: &$1) } }
+            for peerMessage in told[(understands ? 0 : 1)...] { home.run { $0.route(peerMessage, at: home.now, into: &$1) } }
             let lines = home.lines(client)
             #expect(lines.count == 1 && lines[0].hasPrefix(code))
         }
@@ -384,7 +384,7 @@ struct RequestTests {
             let request = RoutedRequest(
                 id: asker, connection: responder, session: "s0", topic: topic("work"), user: "", timeout: .seconds(1),
                 payload: [49])
-            bench.run { $0.receive(.request(request), at: bench.now, into: &$1) }
+            bench.run { $0.route(.request(request), at: bench.now, into: &$1) }
             return shown
         }.sorted()
         for (lower, higher) in zip(numbers, numbers.dropFirst()) { #expect(higher - lower > 1_000_000_000) }

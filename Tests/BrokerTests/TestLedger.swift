@@ -136,7 +136,7 @@ final class TestLedger: Ledger {
         append(peer, .topic(change), transition: transition)
     }
 
-    func take() -> [Sequenced] {
+    func drainMailbox() -> [Sequenced] {
         defer { taken = records.count }
         return Array(records[taken...])
     }
@@ -146,7 +146,7 @@ final class TestLedger: Ledger {
 
     func heads(of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced]) {
         mostHeads = max(mostHeads, topics.count)
-        return (topics.map(head), sequence, take())
+        return (topics.map(head), sequence, drainMailbox())
     }
 
     /// The message at an offset; nil if it was lost before it reached this node.

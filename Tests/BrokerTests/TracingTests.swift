@@ -208,7 +208,7 @@ struct TracingTests {
         }
         #expect(bench.peerMessages[0].node == NodeID(rawValue: 2) && order.isForNode && order.explains && order.follows)
         let answer = TraceReport(id: order.id, events: [], node: NodeID(rawValue: 2), loop: 0, loops: 1)
-        bench.run { [bench] shard, effects in shard.receive(.traced(answer), at: bench.now, into: &effects) }
+        bench.run { [bench] shard, effects in shard.route(.traced(answer), at: bench.now, into: &effects) }
         bench.send(.say("room"), from: bench.open(0, user("ann")))
         read(watcher)
         #expect(lines(.ready, .missing) == ["ready", "missing: is dead", "missing: cannot be reached"])
@@ -225,7 +225,7 @@ struct TracingTests {
     }
 
     private func receive(_ peerMessage: PeerMessage) {
-        bench.run { [bench] shard, effects in shard.receive(peerMessage, at: bench.now, into: &effects) }
+        bench.run { [bench] shard, effects in shard.route(peerMessage, at: bench.now, into: &effects) }
     }
 
     private func live(_ nodes: UInt64...) {
@@ -491,7 +491,7 @@ struct TracingTests {
         let id = TraceID(origin: TestLedger.origin(2), loop: 0, number: 1)
         let order = TraceOrder(
             id: id, subject: TraceSubject(topic: filter("room")), explains: false, follows: true, isForNode: true)
-        bench.run { [bench] shard, effects in shard.receive(.trace(order), at: bench.now, into: &effects) }
+        bench.run { [bench] shard, effects in shard.route(.trace(order), at: bench.now, into: &effects) }
         bench.publish("room", "1")
         bench.deliver()
         #expect(bench.peerMessages.count == 1)

@@ -104,7 +104,7 @@ private final class Crowd {
         bench = Bench(settings: settings)
         client = bench.open(0)
         waiting = bench.open(1)
-        bench.run { [bench] shard, effects in shard.begin(at: bench.now, into: &effects) }
+        bench.run { [bench] shard, effects in shard.startQueueGroups(at: bench.now, into: &effects) }
         for name in ["hall", "work", "queue"] { bench.create(name) }
         bench.create("rows", kind: .table)
         for number in 0..<size { bench.create("rooms/\(number)") }

@@ -90,7 +90,7 @@ struct ForgottenNamesTests {
             registry.encode(into: &writer, withDepartures: true, withSchedules: true, withPurges: true)
             var reader = ByteReader(writer.bytes)
             let read = try Registry.decode(from: &reader, withDepartures: true, withSchedules: true, withPurges: true)
-            try reader.finish()
+            try reader.requireEnd()
             #expect(read == registry, "seed \(seed)")
         }
     }

@@ -61,7 +61,7 @@ struct RecordCodecTests {
             let record = try Self.record(&random)
             var reader = ByteReader(Self.encoded(record))
             let read = try Record.decode(from: &reader)
-            try reader.finish()
+            try reader.requireEnd()
             #expect(read.body == record.body, "seed \(seed)")
             #expect(read.origin == record.origin && read.slot == record.slot && read.position == record.position)
             #expect(read.time == record.time && read.seen == record.seen)

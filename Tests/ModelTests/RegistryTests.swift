@@ -74,7 +74,7 @@ struct RegistryTests {
             registry.encode(into: &writer, withDepartures: true)
             var reader = ByteReader(writer.bytes)
             let read = try Registry.decode(from: &reader, withDepartures: true)
-            try reader.finish()
+            try reader.requireEnd()
             #expect(read == registry, "seed \(seed)")
         }
     }

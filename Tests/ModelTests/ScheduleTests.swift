@@ -147,7 +147,7 @@ struct ScheduleTests {
         registry.encode(into: &writer, withDepartures: true, withSchedules: true)
         var reader = ByteReader(writer.bytes)
         #expect(try Registry.decode(from: &reader, withDepartures: true, withSchedules: true) == registry)
-        try reader.finish()
+        try reader.requireEnd()
         #expect(registry.liveSchedules.map(\.id) == ["q", "s"])
     }
 

@@ -6,7 +6,7 @@ struct TokenBucketTests {
     @Test("allows a burst, then the rate, and never saves more than a burst")
     func takes() {
         var bucket = TokenBucket(burst: 3, perSecond: 10, at: .zero)
-        func take(at time: MonotonicTime) -> Int { (0..<10).count { _ in bucket.take(at: time) } }
+        func take(at time: MonotonicTime) -> Int { (0..<10).count { _ in bucket.tryAcquire(at: time) } }
         #expect(take(at: .zero) == 3)
         #expect(take(at: .zero + .milliseconds(99)) == 0)
         #expect(take(at: .zero + .milliseconds(100)) == 1)
@@ -21,8 +21,8 @@ struct TokenBucketTests {
         let verdicts = (0..<5).map { _ in bucket.charge(at: .zero) }
         #expect(verdicts == [true, true, false, false, false])
         #expect(bucket.debtEnds == .zero + .milliseconds(750))
-        let early = bucket.take(at: .zero + .milliseconds(999))
-        let due = bucket.take(at: .zero + .seconds(1))
+        let early = bucket.tryAcquire(at: .zero + .milliseconds(999))
+        let due = bucket.tryAcquire(at: .zero + .seconds(1))
         #expect(!early && due)
         #expect(bucket.debtEnds == .zero + .seconds(1), "nothing is owed")
     }
@@ -31,11 +31,11 @@ struct TokenBucketTests {
     func waits() {
         var bucket = TokenBucket(burst: 2, perSecond: 3, at: .zero)
         #expect(bucket.nextToken == .zero)
-        for _ in 0..<3 { _ = bucket.take(at: .zero) }
+        for _ in 0..<3 { _ = bucket.tryAcquire(at: .zero) }
         let due = bucket.nextToken
         #expect(due == .zero + .nanoseconds(333_333_334))
-        let early = bucket.take(at: due + .nanoseconds(-1))
-        let inTime = bucket.take(at: due)
+        let early = bucket.tryAcquire(at: due + .nanoseconds(-1))
+        let inTime = bucket.tryAcquire(at: due)
         #expect(!early && inTime)
         _ = bucket.charge(at: due)
         #expect(bucket.nextToken > bucket.debtEnds, "what is owed comes first")
@@ -47,10 +47,10 @@ struct TokenBucketTests {
         // A third of a second is not a whole number of nanoseconds. Over a thousand seconds the rate must still be
         // exactly 3 per second.
         let taken = stride(from: Int64(0), through: 1_000_000_000_000, by: 166_666_667).count { nanosecond in
-            bucket.take(at: MonotonicTime(nanoseconds: nanosecond))
+            bucket.tryAcquire(at: MonotonicTime(nanoseconds: nanosecond))
         }
         #expect((2_999...3_001).contains(taken))
-        let earlier = (0..<10).count { _ in bucket.take(at: .zero) }
+        let earlier = (0..<10).count { _ in bucket.tryAcquire(at: .zero) }
         #expect(earlier <= 1)
     }
 }

@@ -31,7 +31,7 @@ extension Shard {
         guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].isCongested else { return }
         sessions[sessionIndex].isCongested = false
         requests.drained(connection)
-        for topic in sessions[sessionIndex].feeds.keys.sorted() { settle(sessionIndex, topic, &turn) }
+        for topic in sessions[sessionIndex].feeds.keys.sorted() { continueCatchUp(sessionIndex, topic, &turn) }
         startReads(sessionIndex, &turn)
         queries.drained(connection, &turn)
         if !tracing.traces.isEmpty { resumeTrace(of: connection, &turn) }
@@ -47,7 +47,7 @@ extension Shard {
         // The log may be ahead of the mailbox. After the mailbox is delivered, a reader that has caught up can join the
         // live stream at once.
         if case .success(let page) = result, page.reached > topics.deliveredThrough {
-            deliver(ledger.take(), &turn)
+            deliver(ledger.drainMailbox(), &turn)
         }
         switch turn.takePurpose(of: id) {
         case nil, .describe, .presence, .cluster, .figures, .followedFigures, .trace: return
@@ -68,7 +68,7 @@ extension Shard {
             guard let sessionIndex = sessions.index(of: connection) else { return }
             sessions[sessionIndex].reads.readEnded()
             sessions.completeDeferredReply(of: connection)
-            take(result, ofRow: key, name, sessionIndex, reference, &turn)
+            answer(result, ofRow: key, name, sessionIndex, reference, &turn)
             startReads(sessionIndex, &turn)
         case .removal(let name):
             removalRead(id, result, of: name, &turn)
@@ -80,14 +80,14 @@ extension Shard {
         case .follow(let connection, let topic):
             guard let sessionIndex = sessions.index(of: connection) else { return }
             sessions[sessionIndex].reads.readEnded()
-            if reader(sessionIndex, topic)?.read == id { take(result, sessionIndex, topic, &turn) }
+            if reader(sessionIndex, topic)?.read == id { applyPage(result, sessionIndex, topic, &turn) }
             startReads(sessionIndex, &turn)
         }
     }
 
     /// Continues a reader that waits for nothing. If it has caught up, it joins the live stream. Otherwise, it reads
     /// the next page.
-    mutating func settle(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    mutating func continueCatchUp(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let reading = reader(sessionIndex, topic), reading.read == nil, !reading.isQueued, !reading.isHeld,
             !sessions[sessionIndex].isCongested
         else { return }
@@ -122,7 +122,7 @@ extension Shard {
             case .answer(let reference, let purpose, let read):
                 start(read, for: purpose, reference, sessionIndex, &turn)
             case .list(var listing):
-                if goOn(with: &listing, sessionIndex, &turn) { continue }
+                if continueListing(with: &listing, sessionIndex, &turn) { continue }
                 sessions[sessionIndex].reads.requeue(.list(listing))
                 return turn.schedule(.listing(sessions[sessionIndex].connection), at: turn.now.monotonic)
             }
@@ -183,13 +183,13 @@ extension Shard {
         }
         guard let recent = state.recent.after(reading.after) else { return false }
         if tracing.isWatching { trace(recent, fromLogTo: sessionIndex, topic, &turn) }
-        for item in recent { give(item, sessionIndex, topic, jump: liveJump(topic), &turn) }
+        for item in recent { deliverFromLog(item, sessionIndex, topic, jump: liveJump(topic), &turn) }
         guard let cursor = reader(sessionIndex, topic)?.cursor else { return false }
         goLive(sessionIndex, topic, seen: cursor, after: topics.deliveredThrough, &turn)
         return true
     }
 
-    private mutating func take(
+    private mutating func applyPage(
         _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         edit(sessionIndex, topic) { $0.read = nil }
@@ -201,8 +201,8 @@ extension Shard {
             if tracing.isWatching {
                 trace(page.messages, page.gaps, fromLogTo: sessionIndex, topic, &turn)
             }
-            give(page, sessionIndex, topic, &turn)
-            settle(sessionIndex, topic, &turn)
+            deliverPage(page, sessionIndex, topic, &turn)
+            continueCatchUp(sessionIndex, topic, &turn)
         }
     }
 

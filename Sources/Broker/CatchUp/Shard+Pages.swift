@@ -2,7 +2,7 @@ import Model
 
 extension Shard {
     /// Delivers the messages of a page to its reader, and reports the gaps between them.
-    mutating func give(
+    mutating func deliverPage(
         _ page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         var gaps: [Partition: ArraySlice<Gap>] = [:]
@@ -14,7 +14,7 @@ extension Shard {
                 gaps[partition]?.removeFirst()
                 reportGap(gap, sessionIndex, topic, &turn)
             }
-            give(item, sessionIndex, topic, jump: nil, &turn)
+            deliverFromLog(item, sessionIndex, topic, jump: nil, &turn)
         }
         for partition in gaps.keys.sorted() {
             for gap in gaps[partition] ?? [] { reportGap(gap, sessionIndex, topic, &turn) }
@@ -33,7 +33,7 @@ extension Shard {
 
     /// Delivers one message to a reader. If offsets before it are missing, reports a gap with the reason `jump`. If
     /// `jump` is nil, skips them.
-    mutating func give(
+    mutating func deliverFromLog(
         _ item: Sequenced, _ sessionIndex: SessionIndex, _ topic: TopicIndex, jump: Gap.Reason?, _ turn: inout Turn
     ) {
         guard let message = item.record.message, let cursor = reader(sessionIndex, topic)?.cursor else { return }
@@ -56,7 +56,7 @@ extension Shard {
         var selected = SelectedMessage(message)
         var item = item
         item.isSnapshot = reader(sessionIndex, topic)?.snapshotThrough ?? 0 >= item.sequence
-        show(item, &selected, sessionIndex, topic, &turn)
+        deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
     }
 
     /// Reports a gap to a reader, without the part that the reader has already passed.

@@ -21,10 +21,10 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     /// FNV-1a (64 bits) over the topic, the name and the kind of the group. The hash is the same on all nodes.
     var hash64: UInt64 {
         var hash: UInt64 = 0xCBF2_9CE4_8422_2325
-        func take(_ byte: UInt8) { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }
-        for byte in topic.text.utf8 { take(byte) }
-        take(acknowledges ? 1 : 0)
-        for byte in name.utf8 { take(byte) }
+        func combine(_ byte: UInt8) { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }
+        for byte in topic.text.utf8 { combine(byte) }
+        combine(acknowledges ? 1 : 0)
+        for byte in name.utf8 { combine(byte) }
         return hash
     }
 

@@ -86,7 +86,7 @@ struct GroupMemberAnnouncement {
             guard flags <= 1 else { return nil }
             ackTimeout = .milliseconds(try reader.count(upTo: Int(Int32.max)))
             key = GroupKey(topic: event.key.place.topic, name: try reader.string(), acknowledges: flags == 1)
-            try reader.finish()
+            try reader.requireEnd()
         } catch {
             return nil
         }

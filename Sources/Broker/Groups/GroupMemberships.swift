@@ -77,7 +77,7 @@ package struct GroupMemberships {
     /// Marks a member's subscription as active, so that it can receive messages.
     ///
     /// - Parameter heads: the offsets that the client was told when it subscribed.
-    package mutating func begin(in topic: TopicName, _ connection: ConnectionID, heads: Cursor?) {
+    package mutating func activate(in topic: TopicName, _ connection: ConnectionID, heads: Cursor?) {
         guard !clients[connection]!.groups[topic]!.isLive else { return }
         clients[connection]!.groups[topic]!.isLive = true
         if let heads { clients[connection]!.groups[topic]!.told = heads }

@@ -110,11 +110,11 @@ package struct GroupRecord: Equatable {
         start = Cursor(earliest)
         for (partition, offset) in other.done.offsets { done.advance(partition, to: offset) }
         user = [user, other.user].compactMap { $0 }.min()
-        settle(other.settled)
+        markDone(other.settled)
     }
 
     /// Adds messages that were acknowledged or given up.
-    mutating func settle(_ ranges: OffsetRanges) {
+    mutating func markDone(_ ranges: OffsetRanges) {
         settled.formUnion(ranges)
         absorbSettled()
     }

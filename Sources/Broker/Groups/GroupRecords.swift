@@ -213,5 +213,5 @@ struct GroupRecordReader {
     /// Continues after this page.
     mutating func advance(past page: TopicPage) { (cursor, after) = (page.cursor, max(after, page.reached)) }
 
-    mutating func finish() { isFinished = true }
+    mutating func markAtEnd() { isFinished = true }
 }

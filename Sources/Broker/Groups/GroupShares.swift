@@ -33,7 +33,7 @@ package struct GroupShares {
     /// Starts to wait for other nodes at startup.
     ///
     /// - Returns: when the wait ends.
-    package mutating func begin(at now: MonotonicTime) -> MonotonicTime {
+    package mutating func scheduleFirstAssignment(at now: MonotonicTime) -> MonotonicTime {
         dueAt = now + firstDelay
         limit = dueAt + timeout
         return dueAt
@@ -84,7 +84,7 @@ package struct GroupShares {
     /// Decides again which partitions this node dispatches.
     ///
     /// - Returns: the runs that were back since the last decision; nil if nothing changed.
-    package mutating func settle(at now: MonotonicTime) -> Set<Origin>? {
+    package mutating func reassign(at now: MonotonicTime) -> Set<Origin>? {
         dueAt = .distantFuture
         let before = settled
         settled = living.union(justGone(at: now))

@@ -129,6 +129,6 @@ extension OffsetRanges {
                 end = upper
             }
         }
-        try reader.finish()
+        try reader.requireEnd()
     }
 }

@@ -52,8 +52,8 @@ package struct QueueGroups {
     package var knownCount: Int { records.count }
 
     /// Starts to read the progress of groups from `$groups`.
-    package mutating func begin(_ topics: inout Topics, _ turn: inout Turn) {
-        wake(at: shares.begin(at: turn.now.monotonic), &turn)
+    package mutating func loadProgress(_ topics: inout Topics, _ turn: inout Turn) {
+        wake(at: shares.scheduleFirstAssignment(at: turn.now.monotonic), &turn)
         if topics.index(of: GroupRecord.topic) == nil { return recordsAreRead(&topics, &turn) }
         reader.readNext(topics, &turn)
     }
@@ -142,7 +142,7 @@ package struct QueueGroups {
             if dispatchers[key]!.members.isEmpty || dispatchers[key]!.isFull(waitingLimits) {
                 fallBehind(key, after: item.sequence - 1, &topics)
             } else {
-                takeUp(item, message, of: key, &turn)
+                enqueue(item, message, of: key, &turn)
                 dispatch(key, &topics, &turn)
             }
         }
@@ -150,7 +150,7 @@ package struct QueueGroups {
 
     private var waitingLimits: (messages: Int, bytes: Int) { (settings.groupWaiting, settings.groupWaitingBytes) }
 
-    private mutating func takeUp(_ item: Sequenced, _ message: Message, of key: GroupKey, _ turn: inout Turn) {
+    private mutating func enqueue(_ item: Sequenced, _ message: Message, of key: GroupKey, _ turn: inout Turn) {
         let partition = item.record.partition(of: message)
         guard message.generation == dispatchers[key]!.generation, message.offset > dispatchers[key]!.taken[partition]
         else { return }
@@ -194,7 +194,7 @@ package struct QueueGroups {
                             messageLimit: settings.groupWaiting, byteLimit: settings.pageBytes, isForGroup: true)))
             }
             for item in recent {
-                if let message = item.record.message { takeUp(item, message, of: key, &turn) }
+                if let message = item.record.message { enqueue(item, message, of: key, &turn) }
             }
         }
         dispatchers[key]!.isCaughtUp = true
@@ -214,7 +214,7 @@ package struct QueueGroups {
             return wake(at: turn.now.monotonic + settings.groupRetry, &turn)
         }
         for item in page.messages {
-            if let message = item.record.message { takeUp(item, message, of: key, &turn) }
+            if let message = item.record.message { enqueue(item, message, of: key, &turn) }
         }
         for (partition, offset) in page.cursor.offsets { dispatchers[key]!.taken.advance(partition, to: offset) }
         dispatchers[key]!.after = max(dispatchers[key]!.after, page.reached)
@@ -249,19 +249,19 @@ package struct QueueGroups {
                 }
                 break
             }
-            give(work, of: key, to: address, &turn)
+            sendToMember(work, of: key, to: address, &turn)
         }
         continueReading(key, &topics, &turn)
     }
 
-    private mutating func give(
+    private mutating func sendToMember(
         _ work: GroupDispatcher.Work, of key: GroupKey, to address: ConnectionAddress, _ turn: inout Turn
     ) {
         let number = turn.nextNumber()
         var given = work
         given.attempts += 1
         let deadline = turn.now.monotonic + dispatchers[key]!.members[address.session]!.ackTimeout
-        dispatchers[key]!.give(given, to: address, as: number, until: deadline)
+        dispatchers[key]!.markInFlight(given, to: address, as: number, until: deadline)
         groupsOfDeliveries[number] = key
         turn.expire(.flight(number), at: deadline)
         let peerMessage = GroupDelivery(
@@ -440,7 +440,7 @@ package struct QueueGroups {
         for key in dispatchers.keys where key.acknowledges {
             given[key] = Set(partitions(of: key, topics).filter { shares.included($0, of: key) })
         }
-        let returned = shares.settle(at: turn.now.monotonic)
+        let returned = shares.reassign(at: turn.now.monotonic)
         if shares.dueAt < .distantFuture { wake(at: shares.dueAt, &turn) }
         guard let returned else { return nil }
         for key in given.keys.sorted() {
@@ -507,7 +507,7 @@ package struct QueueGroups {
     }
 
     private mutating func recordsAreRead(_ topics: inout Topics, _ turn: inout Turn) {
-        reader.finish()
+        reader.markAtEnd()
         forgetUnused(&topics, &turn)
         for key in records.keys { start(key, &topics, &turn) }
     }
@@ -594,7 +594,7 @@ package struct QueueGroups {
         return keys.compactMap { key in
             guard let before = records[key] else { return nil }
             var record = before
-            record.settle(
+            record.markDone(
                 dispatchers[key]!.settled(
                     after: before.floor, except: deadLetters.filter { $0.key == key }.map(\.work)
                 ) { shares.includes($0, of: key) && !shares.hasReturned($0.origin) })

@@ -2,10 +2,10 @@ import Model
 
 extension Shard {
     /// Starts the queue groups: reads from the log how far they have come.
-    package mutating func begin(at now: Now, into effects: inout [ShardEffect]) {
+    package mutating func startQueueGroups(at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        groups.begin(&topics, &turn)
+        groups.loadProgress(&topics, &turn)
     }
 
     /// Does the scheduled work of the queue groups.
@@ -17,7 +17,7 @@ extension Shard {
         if !records.isEmpty {
             for case .failure in ledger.publish(records.map { $0.draft() }) { groups.recordsNotWritten(&turn) }
         }
-        deliver(ledger.take(), &turn)
+        deliver(ledger.drainMailbox(), &turn)
         groups.endRound(&topics, &turn)
     }
 
@@ -88,7 +88,7 @@ extension Shard {
             if case .failure(let refusal)? = ledger.publish([record.draft(isAwaited: true)]).first {
                 return abandon(id, refusal, &turn)
             }
-            deliver(ledger.take(), &turn)
+            deliver(ledger.drainMailbox(), &turn)
         }
         guard tasks[id] != nil else { return }
         guard let known = groups.group(key, generation: generation) else {
@@ -116,11 +116,11 @@ extension Shard {
         let participant = sessions[sessionIndex].participant
         guard let options else { return memberships.leave(name, participant, &turn) }
         memberships.join(GroupKey(name, options), ackTimeout: options.timeout, participant, &turn)
-        memberships.begin(in: name, participant.connection, heads: topics[name]?.heads)
+        memberships.activate(in: name, participant.connection, heads: topics[name]?.heads)
     }
 
     /// Delivers a message to the group member that was chosen for it, or declines the message.
-    mutating func show(_ work: GroupDelivery, _ turn: inout Turn) {
+    mutating func deliverToMember(_ work: GroupDelivery, _ turn: inout Turn) {
         let (connection, name) = (work.connection, work.key.topic)
         guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name == work.session,
             !sessions[sessionIndex].isCongested, memberships.accepts(work), let message = work.item.record.message,

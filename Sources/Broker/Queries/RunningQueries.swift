@@ -44,7 +44,7 @@ package struct RunningQueries {
         return clients[connection]!.waiting.removeFirst()
     }
 
-    package mutating func begin(_ query: RunningQuery, as id: QueryID) {
+    package mutating func register(_ query: RunningQuery, as id: QueryID) {
         running[id] = query
         clients[query.connection, default: Client()].running.append(id)
     }

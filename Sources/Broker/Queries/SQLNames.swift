@@ -8,7 +8,7 @@ extension SQLParser {
     /// Resolves all names. It must run after parsing, when all aliases are known.
     ///
     /// Names are looked up in sets that are built once, so the work grows linearly with the length of the text.
-    func finish() -> (
+    func resolveNames() -> (
         tables: [SQLStatement.Table], references: [SQLStatement.Reference], edits: [(range: Range<Int>, text: String)]
     ) {
         let topics = tables.filter { !commonNames.contains($0.table.name.uppercased()) }

@@ -80,7 +80,7 @@ package struct SQLStatement: Sendable {
                 "\(other.lowercased())() cannot stand where a table does; json_each() and json_tree() can")
         }
         self.sql = Array(sql[..<parser.end])
-        let found = parser.finish()
+        let found = parser.resolveNames()
         tables = found.tables
         references = found.references
         edits = found.edits

@@ -27,7 +27,7 @@ extension Shard {
             let statement = try SQLStatement(query.sql)
             let topics = try readableTopics(of: statement, sessionIndex, &turn)
             let id = QueryID(rawValue: turn.nextNumber())
-            queries.begin(RunningQuery(connection: connection, reference: reference, topics: topics), as: id)
+            queries.register(RunningQuery(connection: connection, reference: reference, topics: topics), as: id)
             let principal = sessions[sessionIndex].principal
             let viewer = access.isAdmin(principal) ? nil : principal
             turn.emit(

@@ -45,7 +45,7 @@ package struct ConnectionAddress: Hashable, Sendable {
         do throws(FormatError) {
             loop = try reader.count(upTo: Self.loopLimit)
             connection = try reader.connection()
-            try reader.finish()
+            try reader.requireEnd()
         } catch {
             return nil
         }

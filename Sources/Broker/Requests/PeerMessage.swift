@@ -210,7 +210,7 @@ extension PeerMessage {
         case 12: self = .users(try reader.users())
         case let kind: throw .invalid("peer message kind \(kind)")
         }
-        try reader.finish()
+        try reader.requireEnd()
     }
 
     /// The longest timeout of a request: one hour, in milliseconds.

@@ -148,7 +148,7 @@ package struct RequestRouter {
     ) {
         guard let request = request(id, of: session) else { return }
         guard reason != .gone else { return fail(id.number, .responderGone(request.topic), &sessions, &turn) }
-        relieve(session, of: id.number, request.topic)
+        unassign(session, of: id.number, request.topic)
         requests[id.number]!.responder = nil
         requests[id.number]!.tried.insert(session)
         if reason == .busy { requests[id.number]!.hasMetBusy = true }
@@ -231,14 +231,14 @@ package struct RequestRouter {
     ) -> PendingRequest? {
         guard let request = requests.removeValue(forKey: number) else { return nil }
         requestBytes -= request.payload.count
-        if let address = request.responder { relieve(address.session, of: number, request.topic) }
+        if let address = request.responder { unassign(address.session, of: number, request.topic) }
         turn.cancel(.request(number), at: request.deadline)
         edit(request.connection) { $0.asked.remove(number) }
         sessions.completeDeferredReply(of: request.connection)
         return request
     }
 
-    private mutating func relieve(_ session: String, of number: UInt64, _ topic: TopicName) {
+    private mutating func unassign(_ session: String, of number: UInt64, _ topic: TopicName) {
         responders[topic]?.edit(session) { $0.requests.remove(number) }
     }
 
@@ -309,7 +309,7 @@ package struct RequestRouter {
     }
 
     /// Delivers a request to its responder, or reports why it cannot be delivered.
-    package mutating func show(_ request: RoutedRequest, _ sessions: Sessions, _ turn: inout Turn) {
+    package mutating func deliverToResponder(_ request: RoutedRequest, _ sessions: Sessions, _ turn: inout Turn) {
         let connection = request.connection
         guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name == request.session,
             clients[connection]?.registrations[request.topic] == true

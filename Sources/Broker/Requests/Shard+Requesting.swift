@@ -56,11 +56,11 @@ extension Shard {
     // MARK: Messages between event loops
 
     /// Handles a message from another event loop.
-    package mutating func receive(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
+    package mutating func route(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         switch peerMessage {
-        case .request(let request): requests.show(request, sessions, &turn)
+        case .request(let request): requests.deliverToResponder(request, sessions, &turn)
         case .reply(let id, let payload, let isLast, let session):
             requests.replied(id, payload, isLast: isLast, from: session, &sessions, &turn)
         case .failed(let id, let reason, let session): requests.failed(id, reason, from: session, &sessions, &turn)
@@ -68,7 +68,7 @@ extension Shard {
             requests.unanswered(id, reason, from: session, avoiding: peers, &sessions, &turn)
         case .withdrawn(let id, let connection, let session):
             requests.withdrawn(id, from: connection, session: session, sessions, &turn)
-        case .work(let work): show(work, &turn)
+        case .work(let work): deliverToMember(work, &turn)
         case .deliveryAcknowledged(let id, let session): groups.acknowledged(id, by: session, &topics, &turn)
         case .deliveryDeclined(let id, let session): groups.declined(id, by: session, &topics, &turn)
         case .ackTimedOut(let id, let connection, let session):

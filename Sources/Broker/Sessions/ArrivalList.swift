@@ -14,17 +14,17 @@ struct ArrivalList<Element: Hashable>: Sequence {
 
     var isEmpty: Bool { count == 0 }
 
-    func contains(_ element: Element) -> Bool { place(of: element) != nil }
+    func contains(_ element: Element) -> Bool { position(of: element) != nil }
 
     /// Adds an element at the end.
     ///
     /// - Returns: whether the element is new in the list.
     @discardableResult
     mutating func append(_ element: Element) -> Bool {
-        guard place(of: element) == nil else { return false }
+        guard position(of: element) == nil else { return false }
         places.append(element)
         count += 1
-        if !index.isEmpty { index[element] = places.count - 1 } else if places.count > Self.indexedFrom { tidy() }
+        if !index.isEmpty { index[element] = places.count - 1 } else if places.count > Self.indexedFrom { compact() }
         return true
     }
 
@@ -33,12 +33,12 @@ struct ArrivalList<Element: Hashable>: Sequence {
     /// - Returns: whether the element was in the list.
     @discardableResult
     mutating func remove(_ element: Element) -> Bool {
-        guard let place = place(of: element) else { return false }
+        guard let place = position(of: element) else { return false }
         places[place] = nil
         index[element] = nil
         count -= 1
         while start < places.count, places[start] == nil { start += 1 }
-        if places.count > 2 * count { tidy() }
+        if places.count > 2 * count { compact() }
         return true
     }
 
@@ -46,12 +46,12 @@ struct ArrivalList<Element: Hashable>: Sequence {
         places[start...].lazy.compactMap { $0 }.makeIterator()
     }
 
-    private func place(of element: Element) -> Int? {
+    private func position(of element: Element) -> Int? {
         index.isEmpty ? places.firstIndex(of: element) : index[element]
     }
 
     /// Removes the empty places and rebuilds the index. This happens rarely enough that adding and removing stay cheap.
-    private mutating func tidy() {
+    private mutating func compact() {
         places.removeAll { $0 == nil }
         start = 0
         index.removeAll()

@@ -34,7 +34,7 @@ struct Expiries {
     mutating func remove(_ item: Item, at time: MonotonicTime) { places[Self.rounded(time)]?.remove(item) }
 
     /// Removes and returns the items of a time that ``insert(_:at:)`` returned, ordered by number.
-    mutating func take(at time: MonotonicTime) -> [Item] {
+    mutating func removeExpired(at time: MonotonicTime) -> [Item] {
         (places.removeValue(forKey: time) ?? []).sorted { $0.order < $1.order }
     }
 

@@ -69,17 +69,17 @@ extension Shard {
                 case .selective(let seen, let after) = sessions[sessionIndex].feeds[topic]?.stage,
                 item.sequence > after, message.offset > seen[partition]
             else { continue }
-            show(item, &selected, sessionIndex, topic, &turn)
+            deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
         }
     }
 
     /// Delivers a message to one subscriber, unless the message is silent, the subscriber may not read it, or its
     /// filters do not match.
-    mutating func show(
+    mutating func deliverIfSelected(
         _ item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
         _ turn: inout Turn
     ) {
-        let sight = item.isSilent ? .hidden : sight(of: item, selected.message, sessionIndex)
+        let sight = item.isSilent ? .hidden : visibility(of: item, selected.message, sessionIndex)
         var item = item
         var isShown = false
         switch sight {

@@ -69,10 +69,10 @@ extension Shard {
                 turn.refuse(refusal, entry.connection, entry.reference)
                 continue
             }
-            finish(entry, results[next], &turn)
+            acknowledge(entry, results[next], &turn)
             next += 1
         }
-        if next > 0 { deliver(ledger.take(), &turn) }
+        if next > 0 { deliver(ledger.drainMailbox(), &turn) }
         readForRemovals(of: batch.removals, &turn)
     }
 
@@ -80,7 +80,7 @@ extension Shard {
         for name in tables.sorted() { readForRemovals(of: name, &turn) }
     }
 
-    private mutating func finish(
+    private mutating func acknowledge(
         _ entry: PublishBatch.Entry, _ result: Result<Receipt, Refusal>, _ turn: inout Turn
     ) {
         switch result {

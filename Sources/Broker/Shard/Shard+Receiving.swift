@@ -2,15 +2,15 @@ import Model
 
 extension Shard {
     /// Processes one request.
-    package mutating func receive(
+    package mutating func execute(
         _ request: Request, from connection: ConnectionID, at now: Now,
         into effects: inout [ShardEffect]
     ) {
-        receive([(connection, request)], at: now, into: &effects)
+        execute([(connection, request)], at: now, into: &effects)
     }
 
     /// Processes requests in order. Consecutive publishes are sequenced together.
-    package mutating func receive(
+    package mutating func execute(
         _ requests: [(connection: ConnectionID, request: Request)], at now: Now,
         into effects: inout [ShardEffect]
     ) {
@@ -45,7 +45,7 @@ extension Shard {
             self.subscribe(subscribe, reference, sessionIndex, &turn)
         case .unsubscribe(let filters):
             sessions[sessionIndex].deferReply()
-            spread(.unsubscribe(filters, reference), sessionIndex, &turn)
+            runOrEnqueue(.unsubscribe(filters, reference), sessionIndex, &turn)
         case .createTopic(let create):
             createTopic(create, reference, sessionIndex, &turn)
         case .destroyTopic(let name):
@@ -108,7 +108,7 @@ extension Shard {
         _ name: TopicName, _ turn: inout Turn
     ) -> TopicIndex? {
         if let topic = topics.index(of: name) { return topic }
-        deliver(ledger.take(), &turn)
+        deliver(ledger.drainMailbox(), &turn)
         return topics.index(of: name)
     }
 }

@@ -207,7 +207,7 @@ package struct Shard {
     package mutating func durable(through sequence: UInt64, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        for entry in acknowledgements.stored(through: sequence) { finish(entry, &turn) }
+        for entry in acknowledgements.stored(through: sequence) { acknowledge(entry, &turn) }
     }
 
     /// Called when all of this node's own records up to this local sequence number are on the disks of a majority of
@@ -215,7 +215,7 @@ package struct Shard {
     package mutating func replicated(through sequence: UInt64, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        for entry in acknowledgements.replicated(through: sequence) { finish(entry, &turn) }
+        for entry in acknowledgements.replicated(through: sequence) { acknowledge(entry, &turn) }
     }
 
     /// Whether ``sent(at:)`` must be called to complete latency measurements.
@@ -259,10 +259,10 @@ package struct Shard {
         _ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn
     ) {
         let entry = acknowledgements.append(content, level, of: sequence, connection, reference, &turn)
-        if let entry { finish(entry, &turn) }
+        if let entry { acknowledge(entry, &turn) }
     }
 
-    private mutating func finish(_ entry: PendingAcknowledgements.Entry, _ turn: inout Turn) {
+    private mutating func acknowledge(_ entry: PendingAcknowledgements.Entry, _ turn: inout Turn) {
         switch entry.content {
         case .announcement(let announcement): turn.schedule(.interest(announcement), at: .zero)
         case .reply(let reply):

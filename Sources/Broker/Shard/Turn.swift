@@ -63,7 +63,7 @@ package struct Turn {
     mutating func cancel(_ item: Expiries.Item, at time: MonotonicTime) { agenda.expiries.remove(item, at: time) }
 
     /// Removes and returns the timeouts of an `.expiry` deadline.
-    mutating func takeExpired(at time: MonotonicTime) -> [Expiries.Item] { agenda.expiries.take(at: time) }
+    mutating func takeExpired(at time: MonotonicTime) -> [Expiries.Item] { agenda.expiries.removeExpired(at: time) }
 
     /// Creates the id of a read, and remembers what the answer is used for.
     mutating func newRead(for purpose: Shard.ReadPurpose) -> ReadID {

@@ -15,7 +15,7 @@ extension Shard {
         holdInterest(of: sessionIndex, inMemoryTopic: topic, &turn)
         let page = page(of: task, topic)
         let missed = page?.missed ?? 0
-        let start = page?.cursorBeforeGaps ?? place(sessionIndex, topic)
+        let start = page?.cursorBeforeGaps ?? currentCursor(sessionIndex, topic)
         let reply = Reply.subscribed(
             task.filter, cursors: [(name, summary(of: start, topic, for: task))], recovered: missed == 0, missed: missed
         )
@@ -87,7 +87,7 @@ extension Shard {
     }
 
     /// The position of a session in a topic, just before the next message that it will receive.
-    func place(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Cursor {
+    func currentCursor(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Cursor {
         guard let feed = sessions[sessionIndex].feeds[topic] else { return topics[topic].heads }
         switch feed.stage {
         case .listed: return topics[topic].heads
@@ -112,7 +112,7 @@ extension Shard {
                 cursor: page.cursorBeforeGaps, after: 0, snapshotThrough: isSnapshot ? topics.deliveredThrough : 0,
                 isHeld: isHeld))
         if sessions[sessionIndex].feeds[topic] == nil {
-            begin(TopicFeed(selectors: selectors, stage: reading), sessionIndex, topic, &turn)
+            startFeed(TopicFeed(selectors: selectors, stage: reading), sessionIndex, topic, &turn)
         } else {
             sessions[sessionIndex].feeds[topic]!.selectors = selectors
             sessions[sessionIndex].feeds[topic]!.unseen = Cursor()
@@ -129,7 +129,7 @@ extension Shard {
             reportGap(gap, sessionIndex, topic, &turn)
         }
         skip(to: page.cursor, sessionIndex, topic, &turn)
-        settle(sessionIndex, topic, &turn)
+        continueCatchUp(sessionIndex, topic, &turn)
     }
 
     /// Starts to follow a topic after `cursor`. The session receives everything that this loop delivers from now on.
@@ -145,7 +145,7 @@ extension Shard {
         } else {
             stage = .selective(seen: cursor, after: topics.deliveredThrough)
         }
-        begin(TopicFeed(selectors: selectors, stage: stage), sessionIndex, topic, &turn)
+        startFeed(TopicFeed(selectors: selectors, stage: stage), sessionIndex, topic, &turn)
     }
 
     /// Makes a session follow a topic that matches one of its wildcards.
@@ -176,10 +176,10 @@ extension Shard {
             // delivered.
             if topics[topic].definition.kind == .table { start.limit(to: heads) }
             let reading = TopicFeed.Reading(cursor: start, after: 0, isHeld: isHeld)
-            begin(
+            startFeed(
                 TopicFeed(selectors: selectors(sessionIndex, name), stage: .reading(reading)), sessionIndex, topic,
                 &turn)
-            return settle(sessionIndex, topic, &turn)
+            return continueCatchUp(sessionIndex, topic, &turn)
         }
         if isHeld { return holdReader(sessionIndex, topic, &turn) }
         if !isNew, !heads.offsets.isEmpty { turn.emit(.notify(session.connection, .cursor(name, heads))) }

@@ -7,7 +7,7 @@ extension Shard {
     }
 
     /// Makes a session follow a topic.
-    mutating func begin(
+    mutating func startFeed(
         _ feed: TopicFeed, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         sessions[sessionIndex].feeds[topic] = feed

@@ -60,7 +60,7 @@ extension Shard {
         } else {
             tasks[id] = task
         }
-        begin(id, &turn)
+        continueSubscribing(id, &turn)
     }
 
     /// The answer to an `.interest` effect that added filters.
@@ -75,7 +75,7 @@ extension Shard {
     mutating func interestConfirmed(_ id: InterestID, _ turn: inout Turn) {
         for task in interests.confirmed(id, &turn) where tasks[task]?.interest == id {
             tasks[task]?.interest = nil
-            begin(task, &turn)
+            continueSubscribing(task, &turn)
         }
     }
 
@@ -193,7 +193,7 @@ extension Shard {
     }
 
     /// Continues a subscription that has no announcement to wait for.
-    private mutating func begin(
+    private mutating func continueSubscribing(
         _ id: SubscribeTask.ID, _ turn: inout Turn
     ) {
         guard let task = tasks[id], let sessionIndex = sessions.index(of: task.connection) else { return }
@@ -201,7 +201,7 @@ extension Shard {
             return recordGroup(id, sessionIndex, &turn)
         }
         if !task.isAnnounced { return announce(id, sessionIndex, &turn) }
-        spread(.start(id), sessionIndex, &turn)
+        runOrEnqueue(.start(id), sessionIndex, &turn)
     }
 
     /// Asks the log for the start positions of a subscription in some topics. If the subscription starts with new
@@ -212,7 +212,7 @@ extension Shard {
         _ id: SubscribeTask.ID, in names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> [TopicIndex]? {
         guard let task = tasks[id] else { return nil }
-        let found = meet(names, sessionIndex, &turn)
+        let found = advanceToHeads(names, sessionIndex, &turn)
         for topic in found {
             let definition = topics[topic].definition
             if let refusal = refusal(of: task.start(of: definition.name), topic, own: ledger.origin) {
@@ -231,7 +231,7 @@ extension Shard {
     /// everything that comes after them.
     ///
     /// - Returns: the topics that exist and that the session may read, in the order of `names`.
-    mutating func meet(
+    mutating func advanceToHeads(
         _ names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> [TopicIndex] {
         let names = names.filter { readable($0, sessionIndex) != nil }
@@ -239,7 +239,7 @@ extension Shard {
         deliver(moment.batch, &turn)
         topics.deliveredThrough = max(topics.deliveredThrough, moment.sequence)
         return zip(names, moment.heads).compactMap { name, heads in
-            if let topic = topics.index(of: name) { learn(heads, topic) }
+            if let topic = topics.index(of: name) { raiseHeads(heads, topic) }
             return readable(name, sessionIndex)
         }
     }
@@ -278,7 +278,7 @@ extension Shard {
 
     /// Learns offsets that no loop will deliver. A memory topic reached them before its messages were forwarded to this
     /// node.
-    private mutating func learn(_ heads: Cursor, _ topic: TopicIndex) {
+    private mutating func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
         let generation = topics[topic].definition.generation
         for (partition, offset) in heads.offsets where partition.generation == generation {
             topics[topic].heads.advance(partition, to: offset)
@@ -301,7 +301,7 @@ extension Shard {
             if !isGone { return abandon(id, refusal, &turn) }
         }
         guard tasks[id]!.unresolved.isEmpty, !tasks[id]!.isFindingStarts else { return }
-        spread(.activate(id), sessionIndex, &turn)
+        runOrEnqueue(.activate(id), sessionIndex, &turn)
     }
 
     /// Returns the topic with a name, if it exists and the session may read it.

@@ -6,14 +6,14 @@ import Model
 extension Shard {
     /// Runs a job of a session at once. Queues it if earlier jobs of the session wait, or if this turn has processed
     /// enough topics.
-    mutating func spread(
+    mutating func runOrEnqueue(
         _ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
         if topicWork.isBusy(with: connection) || (topicWork.isExhausted && !isForNamedTopics(job)) {
             topicWork.append(job, of: connection)
         } else {
-            topicWork.begin(for: connection)
+            topicWork.markRunning(for: connection)
             work(on: job, of: connection, &turn)
         }
         scheduleTopicWork(&turn)
@@ -26,7 +26,7 @@ extension Shard {
         if topicWork.isBusy(with: connection) || topicWork.isExhausted {
             topicWork.appendAccessCheck(of: followed, by: connection)
         } else {
-            topicWork.begin(for: connection)
+            topicWork.markRunning(for: connection)
             let check = TopicWork.AccessCheck(followed: followed)
             topicWork.end(for: connection, rest: checkAccess(check, sessionIndex, &turn))
         }
@@ -135,7 +135,7 @@ extension Shard {
             let portion = topics.names.matching(
                 task.filter, after: tasks.activations[connection]!.last, limit: topicWork.left)
             topicWork.spend(portion.count)
-            for topic in meet(portion.names, sessionIndex, &turn) {
+            for topic in advanceToHeads(portion.names, sessionIndex, &turn) {
                 gather(topic, task, sessionIndex, &turn)
             }
             tasks.activations[connection]!.last = portion.last
@@ -181,7 +181,7 @@ extension Shard {
     mutating func holdReader(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         let reading = TopicFeed.Reading(cursor: topics[topic].heads, after: topics.deliveredThrough, isHeld: true)
         let feed = TopicFeed(selectors: selectors(sessionIndex, topics[topic].name), stage: .reading(reading))
-        begin(feed, sessionIndex, topic, &turn)
+        startFeed(feed, sessionIndex, topic, &turn)
     }
 
     /// Sends the reply to a wildcard subscription, with the current position in each of its topics.
@@ -193,7 +193,7 @@ extension Shard {
         if !task.resolved.isEmpty {
             for topic in found { missed = missed.addingWithSaturation(page(of: task, topic)?.missed ?? 0) }
         }
-        let cursors = found.map { (topic: topics[$0].name, cursor: summary(of: place(sessionIndex, $0), $0, for: task)) }
+        let cursors = found.map { (topic: topics[$0].name, cursor: summary(of: currentCursor(sessionIndex, $0), $0, for: task)) }
         let reply = Reply.subscribed(task.filter, cursors: cursors, recovered: missed == 0, missed: missed)
         sessions[sessionIndex].completeDeferredReply()
         turn.answer(reply, connection, task.reference)
@@ -209,7 +209,7 @@ extension Shard {
         if let page = task.resolvedPage(of: topics[topic].definition) {
             continueReading(from: page, sessionIndex, topic, &turn)
         } else {
-            settle(sessionIndex, topic, &turn)
+            continueCatchUp(sessionIndex, topic, &turn)
         }
     }
 

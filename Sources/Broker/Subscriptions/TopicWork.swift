@@ -106,7 +106,7 @@ struct TopicWork {
     }
 
     /// Called before a job runs without having been queued.
-    mutating func begin(for connection: ConnectionID) { jobs[connection] = Deque() }
+    mutating func markRunning(for connection: ConnectionID) { jobs[connection] = Deque() }
 
     /// Removes and returns the next job of the session whose turn it is.
     mutating func next() -> (connection: ConnectionID, job: Job)? {

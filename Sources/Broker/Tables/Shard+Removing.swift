@@ -32,7 +32,7 @@ extension Shard {
         _ id: ReadID, _ result: Result<TopicPage, Refusal>, of name: TopicName, _ turn: inout Turn
     ) {
         // The table may have been deleted in the meantime.
-        deliver(ledger.take(), &turn)
+        deliver(ledger.drainMailbox(), &turn)
         let found = try? result.get().messages.first
         removals[name]?.found(found.flatMap { FormerRow($0.record) }, by: id)
         var batch = PublishBatch()

@@ -23,7 +23,7 @@ extension Shard {
 
     /// What a session sees of a message. Messages of a stream are always shown, except for reports about other users'
     /// schedules.
-    func sight(of item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex) -> RowVisibility {
+    func visibility(of item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex) -> RowVisibility {
         if message.topic.isSystem, message.topic.text == ScheduleReport.topic {
             return isReportReadable(message, sessionIndex) ? .shown : .hidden
         }
@@ -80,7 +80,7 @@ extension Shard {
             return turn.refuse(.notATable(name), connection, reference)
         }
         // The answer must include everything that this session has written.
-        deliver(ledger.take(), &turn)
+        deliver(ledger.drainMailbox(), &turn)
         let read = TopicRead(
             topic: name, generation: definition.generation, mode: .row(key, through: topics.deliveredThrough),
             messageLimit: 1,
@@ -89,7 +89,7 @@ extension Shard {
     }
 
     /// Replies with a row if it exists and the session may read it.
-    mutating func take(
+    mutating func answer(
         _ result: Result<TopicPage, Refusal>, ofRow key: String, _ name: TopicName, _ sessionIndex: SessionIndex,
         _ reference: RequestReference, _ turn: inout Turn
     ) {
@@ -114,6 +114,6 @@ extension Shard {
     }
 
     private func isReadable(_ item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex) -> Bool {
-        if case .shown = sight(of: item, message, sessionIndex) { true } else { false }
+        if case .shown = visibility(of: item, message, sessionIndex) { true } else { false }
     }
 }

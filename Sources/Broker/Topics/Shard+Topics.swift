@@ -98,7 +98,7 @@ extension Shard {
 
     /// Continues a list of topics. Returns false if the session has checked so many names that other sessions must have
     /// their turn.
-    mutating func goOn(with listing: inout TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
+    mutating func continueListing(with listing: inout TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
         let (list, connection) = (listing.list, sessions[sessionIndex].connection)
         let limit = settings.namesPerTurn - sessions[sessionIndex].reads.namesChecked
         var (count, more) = (0, false)
@@ -284,6 +284,6 @@ extension Shard {
                 .stored, write.sequence, .reply(reply(write.definition)), connection, reference, &turn)
         }
         // Also after a failure: its cause may be a record that this loop has not delivered yet.
-        deliver(ledger.take(), &turn)
+        deliver(ledger.drainMailbox(), &turn)
     }
 }

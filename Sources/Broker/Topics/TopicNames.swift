@@ -11,8 +11,8 @@ struct TopicNames {
 
     mutating func insert(_ name: TopicName) {
         guard !pieces.isEmpty else { return pieces.append([name]) }
-        let piece = min(Self.place(in: pieces) { $0.last! < name }, pieces.count - 1)
-        pieces[piece].insert(name, at: Self.place(in: pieces[piece]) { $0 < name })
+        let piece = min(Self.position(in: pieces) { $0.last! < name }, pieces.count - 1)
+        pieces[piece].insert(name, at: Self.position(in: pieces[piece]) { $0 < name })
         guard pieces[piece].count > Self.pieceLimit else { return }
         let half = pieces[piece].count / 2
         pieces.insert(Array(pieces[piece][half...]), at: piece + 1)
@@ -20,9 +20,9 @@ struct TopicNames {
     }
 
     mutating func remove(_ name: TopicName) {
-        let piece = Self.place(in: pieces) { $0.last! < name }
+        let piece = Self.position(in: pieces) { $0.last! < name }
         guard piece < pieces.count else { return }
-        let place = Self.place(in: pieces[piece]) { $0 < name }
+        let place = Self.position(in: pieces[piece]) { $0 < name }
         guard pieces[piece][place] == name else { return }
         pieces[piece].remove(at: place)
         if pieces[piece].isEmpty { pieces.remove(at: piece) }
@@ -30,9 +30,9 @@ struct TopicNames {
 
     /// Calls `body` with each name from `first` on, in order, until it returns false.
     func forEach(from first: String = "", _ body: (TopicName) -> Bool) {
-        var piece = Self.place(in: pieces) { $0.last!.text < first }
+        var piece = Self.position(in: pieces) { $0.last!.text < first }
         guard piece < pieces.count else { return }
-        var place = Self.place(in: pieces[piece]) { $0.text < first }
+        var place = Self.position(in: pieces[piece]) { $0.text < first }
         while piece < pieces.count {
             for name in pieces[piece][place...] {
                 guard body(name) else { return }
@@ -87,7 +87,7 @@ struct TopicNames {
     }
 
     /// Binary search: returns the first index whose element is not before the wanted one.
-    private static func place<Element>(in elements: [Element], _ isBefore: (Element) -> Bool) -> Int {
+    private static func position<Element>(in elements: [Element], _ isBefore: (Element) -> Bool) -> Int {
         var (low, high) = (0, elements.count)
         while low < high {
             let middle = (low + high) / 2

@@ -292,7 +292,7 @@ extension Shard {
     /// Called when the client can receive more events.
     mutating func resumeTrace(of connection: ConnectionID, _ turn: inout Turn) {
         for number in tracing.traces.keys.sorted() where tracing.traces[number]?.connection == connection {
-            tracing.traces[number]!.goOn()
+            tracing.traces[number]!.resume()
             tell(number, &turn)
         }
     }

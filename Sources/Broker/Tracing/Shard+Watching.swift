@@ -17,7 +17,7 @@ extension Shard {
                 turn.emit(.peerMessage(.trace(own), to: place.origin.node, loop: loop))
             }
         }
-        tracing.take(order, at: turn.now)
+        tracing.apply(order, at: turn.now)
         if let index = tracing.watches.firstIndex(where: { $0.id == order.id && $0.leftOut > 0 }) {
             report([], index, &turn)
         }
@@ -439,15 +439,15 @@ extension Shard {
         }
         if item.isLost { return (.lost, "no node has the message any more") }
         if case .reading = feed.stage { return (.queued, delay(of: session)) }
-        return sight(of: item, &selected, sessionIndex, feed)
+        return visibility(of: item, &selected, sessionIndex, feed)
     }
 
     /// Whether a client is shown a message that reaches its session, and why not.
-    private func sight(
+    private func visibility(
         of item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ feed: TopicFeed
     ) -> (TraceEvent.Outcome, String) {
         if item.isSilent { return (.sent, "it had the same message before") }
-        if case .hidden = sight(of: item, selected.message, sessionIndex) {
+        if case .hidden = visibility(of: item, selected.message, sessionIndex) {
             return (.forbidden, "it is not among the row's readers")
         }
         guard let selectors = feed.selectors, !selected.passes(selectors) else { return (.sent, "") }
@@ -470,7 +470,7 @@ extension Shard {
                     continue
                 }
                 var selected = SelectedMessage(message)
-                let (outcome, reason) = sight(of: item, &selected, sessionIndex, feed)
+                let (outcome, reason) = visibility(of: item, &selected, sessionIndex, feed)
                 var told = event(
                     .delivery, at: turn.now.wall, name, client, outcome, reason.isEmpty ? "from the log" : reason)
                 told.message = item.record.stamp

@@ -31,7 +31,7 @@ struct Tracing {
     var nextEnd: MonotonicTime { watches.map(\.end).min() ?? .distantFuture }
 
     /// Applies an order. It replaces earlier orders for the same trace.
-    mutating func take(_ order: TraceOrder, at now: Now) {
+    mutating func apply(_ order: TraceOrder, at now: Now) {
         let place = watches.firstIndex { $0.id == order.id }
         if let place, order.follows {
             watches[place].end = now.monotonic + Self.orderLimit
@@ -46,7 +46,7 @@ struct Tracing {
 
     /// Whether a message can be reported. If the rate limit is exceeded, the message is counted as left out.
     mutating func admitsMessage(_ index: Int, at now: MonotonicTime) -> Bool {
-        if watches[index].pace.take(at: now) { return true }
+        if watches[index].pace.tryAcquire(at: now) { return true }
         watches[index].leftOut += 1
         return false
     }
@@ -194,7 +194,7 @@ struct Trace {
     mutating func leaveOut(_ count: UInt64) { leftOut = leftOut.addingWithSaturation(count) }
 
     /// Records that the client has processed the last events and can receive more.
-    mutating func goOn() { isRead = true }
+    mutating func resume() { isRead = true }
 
     /// The next events for the client; nil if the client is not ready or there are no events.
     ///

@@ -66,18 +66,18 @@ package struct PresenceAnnouncements {
     package func version(of peer: NodeID) -> UInt64 { peers[peer]?.version ?? 0 }
 
     /// Applies a peer's changes since version `base`. Ignores them if this node has another version.
-    package mutating func receive(_ changes: [PresenceChange], base: UInt64, from peer: NodeID) -> [PresenceShift] {
+    package mutating func merge(_ changes: [PresenceChange], base: UInt64, from peer: NodeID) -> [PresenceShift] {
         guard let following = peers[peer]?.apply(changes, base: base) else { return [] }
         return apply(following, of: peer)
     }
 
     /// Receives a part of a peer's whole set. After the last part, the set replaces what this node had.
-    package mutating func receive(
+    package mutating func merge(
         _ entries: [(key: PresenceKey, entry: PresenceEntry)], version: UInt64, isFirst: Bool, isLast: Bool,
         from peer: NodeID
     ) -> [PresenceShift] {
         let changes = peers[peer, default: PeerPresence()]
-            .receive(entries, version: version, isFirst: isFirst, isLast: isLast)
+            .merge(entries, version: version, isFirst: isFirst, isLast: isLast)
         return apply(changes, of: peer)
     }
 
@@ -92,7 +92,7 @@ package struct PresenceAnnouncements {
 
     private mutating func apply(_ changes: [PresenceChange], of peer: NodeID) -> [PresenceShift] {
         changes.compactMap { change in
-            guard let (what, entry) = peers[peer]?.take(change) else { return nil }
+            guard let (what, entry) = peers[peer]?.applyWithinLimit(change) else { return nil }
             return shift(what, change.key, entry, of: peer)
         }
     }

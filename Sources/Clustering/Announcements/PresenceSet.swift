@@ -87,13 +87,13 @@ struct PeerPresence {
     }
 
     /// Applies one change. Returns nil if nothing changed.
-    mutating func take(_ change: PresenceChange) -> (what: PresenceEvent.What, entry: PresenceEntry)? {
+    mutating func applyWithinLimit(_ change: PresenceChange) -> (what: PresenceEvent.What, entry: PresenceEntry)? {
         if case .set(let key, _) = change, set.count >= Self.entryLimit, set[key] == nil { return nil }
         return set.apply(change)
     }
 
     /// Receives a part of the whole set. After the last part, returns the changes that the caller must apply.
-    mutating func receive(
+    mutating func merge(
         _ entries: [(key: PresenceKey, entry: PresenceEntry)], version: UInt64, isFirst: Bool, isLast: Bool
     ) -> [PresenceChange] {
         if isFirst { coming = PresenceSet() }

@@ -17,7 +17,7 @@ package struct SubscriberCounts {
 
     /// Replaces a peer's counts. If one of the new counts is 0, adds them instead. At most
     /// ``LaneItem/maximumSubscribedTopics`` are kept.
-    package mutating func receive(_ counts: [TopicName: UInt64], from peer: NodeID) {
+    package mutating func merge(_ counts: [TopicName: UInt64], from peer: NodeID) {
         let counted = counts.filter { $0.value > 0 }
         let isContinued = counted.count < counts.count
         guard isContinued else { return peers[peer] = counted }

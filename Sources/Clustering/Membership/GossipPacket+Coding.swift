@@ -49,7 +49,7 @@ struct GossipPacketWriter {
         return true
     }
 
-    func finish() -> [UInt8] {
+    func encoded() -> [UInt8] {
         var whole = head
         whole.u8(count)
         whole.raw(news.bytes)
@@ -77,7 +77,7 @@ extension GossipPacket {
             break
         }
         for _ in 0..<(try reader.u8()) { updates.append(try MemberUpdate(reading: &reader)) }
-        try reader.finish()
+        try reader.requireEnd()
     }
 }
 

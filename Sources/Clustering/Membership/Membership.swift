@@ -421,7 +421,7 @@ package struct Membership: Sendable {
         let before = local
         view.updateLocal(after: before.incarnation, state: state)
         effects.append(.changed(local, from: before.state))
-        gossip.hurry(at: now)
+        gossip.makeDue(at: now)
         sendChanges(at: now, into: &effects)
     }
 

@@ -17,9 +17,9 @@ extension Replication {
         counters.framesReceived += 1
         lanes[index].heard(frame, at: turn.now)
         if frame.sequence == 0 {
-            take(frame.items, on: index, in: &turn)
+            applyItems(frame.items, on: index, in: &turn)
         } else if lanes[index].inbound.accept(frame.sequence) {
-            let (sequence, early) = take(frame.items, on: index, in: &turn)
+            let (sequence, early) = applyItems(frame.items, on: index, in: &turn)
             lanes[index].inbound.awaitSync(of: sequence, early: early)
             lanes[index].synced(through: syncedRecords.through, syncedRecords.vector)
         } else {
@@ -35,7 +35,7 @@ extension Replication {
     /// - Returns: the last local sequence number of its records (0 if it has none), and the last positions of the
     ///   peer's own records that were refused because earlier records are missing.
     @discardableResult
-    private mutating func take(
+    private mutating func applyItems(
         _ items: [LaneItem], on index: Int, in turn: inout ReplicationTurn
     ) -> (sequence: UInt64, early: [Slot: UInt64]) {
         var records: [Record] = []
@@ -56,7 +56,7 @@ extension Replication {
                 continue
             }
             admit(&self)
-            take(item, on: index, in: &turn)
+            applyItem(item, on: index, in: &turn)
         }
         admit(&self)
         return (sequence, early)
@@ -83,7 +83,7 @@ extension Replication {
                 noteGap(place, through: offset, record, on: index, in: &turn)
             }
             guard record.position > 0 else { continue }
-            if repairs.receive(record, from: lanes[index].peer, at: turn.now) { counters.recordsRecovered += 1 }
+            if repairs.keepIfMissing(record, from: lanes[index].peer, at: turn.now) { counters.recordsRecovered += 1 }
             guard record.origin.node == lanes[index].peer else { continue }
             if held == nil { held = turn.ledger.vector }
             guard record.position > held![record.origin, record.slot] else { continue }
@@ -105,7 +105,7 @@ extension Replication {
         }
     }
 
-    private mutating func take(_ item: LaneItem, on index: Int, in turn: inout ReplicationTurn) {
+    private mutating func applyItem(_ item: LaneItem, on index: Int, in turn: inout ReplicationTurn) {
         let peer = lanes[index].peer
         switch item {
         case .record: preconditionFailure("records are admitted in batches")
@@ -133,12 +133,12 @@ extension Replication {
                 lanes[index].told.announceVector(interval: settings.vectorInterval, at: turn.now)
             }
         case .interest(let base, let version, let added, let removed):
-            take(base: base, version: version, added: added, removed: removed, on: index, ledger: turn.ledger)
+            applyInterest(base: base, version: version, added: added, removed: removed, on: index, ledger: turn.ledger)
         case .interestTaken(let version, let highWatermarks):
-            begin(highWatermarks, on: index, in: &turn)
+            applyHighWatermarks(highWatermarks, on: index, in: &turn)
             lanes[index].told.confirmed(interest: version)
             interests.confirmed(version, by: peer)
-        case .subscribers(let counts): subscribers.receive(counts, from: peer)
+        case .subscribers(let counts): subscribers.merge(counts, from: peer)
         case .highWatermarks(let marks):
             for mark in marks { noteGap(mark.place, through: mark.offset, nil, on: index, in: &turn) }
         case .fetch(let place, let after):
@@ -150,10 +150,10 @@ extension Replication {
         // Ignore peers that membership does not consider alive. Their death would never be reported, so their clients
         // would stay.
         case .presence(let base, let changes):
-            if living.contains(peer) { report(presence.receive(changes, base: base, from: peer), in: &turn) }
+            if living.contains(peer) { report(presence.merge(changes, base: base, from: peer), in: &turn) }
         case .presenceSet(let version, let isFirst, let isLast, let entries):
             guard living.contains(peer) else { return }
-            let shifts = presence.receive(entries, version: version, isFirst: isFirst, isLast: isLast, from: peer)
+            let shifts = presence.merge(entries, version: version, isFirst: isFirst, isLast: isLast, from: peer)
             report(shifts, in: &turn)
         case .peerMessage(let loop, let bytes): turn.effects.append(.peerMessage(loop: loop, bytes, from: peer))
         case .repair(let run): lanes[index].reads.repair(run)
@@ -187,7 +187,7 @@ extension Replication {
     ///
     /// If the peer forwarded a topic before, earlier messages are missing. Otherwise they were published before the
     /// first subscriber came, and this node does not need them.
-    private mutating func begin(_ marks: [HighWatermark], on index: Int, in turn: inout ReplicationTurn) {
+    private mutating func applyHighWatermarks(_ marks: [HighWatermark], on index: Int, in turn: inout ReplicationTurn) {
         var fresh: [HighWatermark] = []
         for mark in marks {
             if interests.hasForwarded(mark.topic, by: lanes[index].peer) {
@@ -211,7 +211,7 @@ extension Replication {
 
     /// Applies a change of a peer's interest. Replies with the last offsets of the topics that the peer gets from now
     /// on.
-    private mutating func take(
+    private mutating func applyInterest(
         base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter], on index: Int,
         ledger: any ReplicaLedger
     ) {

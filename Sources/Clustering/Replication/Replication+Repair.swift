@@ -32,7 +32,7 @@ extension Replication {
                 var ours = held!.positions(of: origin)
                 if ours.isEmpty { ours = [UInt64](repeating: 0, count: Slot.count) }
                 guard zip(theirs, ours).contains(where: { $0 > $1 }) else { continue }
-                pulls.begin(origin, from: lanes[index].peer, at: turn.now)
+                pulls.startPull(origin, from: lanes[index].peer, at: turn.now)
                 counters.pulls += 1
                 lanes[index].append(.pull(origin, after: ours))
             }
@@ -52,7 +52,7 @@ extension Replication {
         let recovered = repairs.takeRecovered()
         if !recovered.isEmpty { restore(recovered, in: &turn) }
         let others = possibleHolders(turn.ledger)
-        let outcomes = repairs.settle(
+        let outcomes = repairs.removeCompleted(
             // A node that must join others and has not met any does not know which nodes to ask.
             holders: others.isEmpty && settings.minimumMembers > 1 ? nil : others,
             reachable: others.filter { index(of: $0).map { canRepair(lanes[$0]) } ?? false },

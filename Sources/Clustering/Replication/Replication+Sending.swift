@@ -5,7 +5,7 @@ extension Replication {
     mutating func flush(in turn: inout ReplicationTurn) {
         for index in lanes.indices {
             let wasOutdated = lanes[index].push.isOutdated
-            pump(index, in: &turn)
+            sendFrames(index, in: &turn)
             if lanes[index].push.isOutdated, !wasOutdated {
                 turn.effects.append(.outdated(lanes[index].peer, version: lanes[index].version))
             }
@@ -49,7 +49,7 @@ extension Replication {
     }
 
     /// Sends frames to a peer while its window has room.
-    private mutating func pump(_ index: Int, in turn: inout ReplicationTurn) {
+    private mutating func sendFrames(_ index: Int, in turn: inout ReplicationTurn) {
         guard lanes[index].isReachable else { return }
         while lanes[index].room(settings) > 0 {
             addAnnouncements(to: index)
@@ -165,7 +165,7 @@ extension Replication {
 
     /// Processes the content of a ring buffer that was read for a peer.
     package mutating func ring(_ chunk: RingChunk, for peer: NodeID, boot: Boot, in turn: inout ReplicationTurn) {
-        guard let index = index(of: peer, boot), let items = lanes[index].reads.receive(chunk) else { return }
+        guard let index = index(of: peer, boot), let items = lanes[index].reads.makeItems(chunk) else { return }
         lanes[index].push.append(items)
         flush(in: &turn)
     }
@@ -175,13 +175,13 @@ extension Replication {
         switch purpose {
         case .push(let peer, let boot):
             guard let index = index(of: peer, boot),
-                lanes[index].push.receive(
+                lanes[index].push.prepare(
                     chunk, snapshot: { Self.snapshot(of: turn.ledger.registry) }, tail: tail,
                     pause: settings.heldUpPause, at: turn.now)
             else { return }
             if chunk.needsSnapshot { counters.snapshotsSent += 1 }
         case .pull(let peer, let boot, let origin):
-            guard let index = index(of: peer, boot), let items = lanes[index].reads.receive(chunk, of: origin) else {
+            guard let index = index(of: peer, boot), let items = lanes[index].reads.makeItems(chunk, of: origin) else {
                 return
             }
             if chunk.needsSnapshot {

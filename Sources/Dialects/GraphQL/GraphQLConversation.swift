@@ -118,13 +118,13 @@ package final class GraphQLConversation: Dialect {
             let operation = try GraphQLOperation(id: id, number: number, plan: plan)
             operations[id] = operation
             numbers[number] = id
-            return begin(operation)
+            return startOperation(operation)
         } catch {
             return [.send(GraphQLMessage.error(id, [error]))]
         }
     }
 
-    private func begin(_ operation: GraphQLOperation) -> [DialectStep] {
+    private func startOperation(_ operation: GraphQLOperation) -> [DialectStep] {
         guard let source = operation.source else { return advance(operation.id) }
         let reference = RequestReference(id: nil, method: "subscribe", batch: operation.number)
         return [

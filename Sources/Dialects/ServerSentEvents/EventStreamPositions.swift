@@ -163,7 +163,7 @@ struct EventStreamPositions {
             let cursor = try cursor(from: &reader, origins)
             guard cursors.updateValue(cursor, forKey: topic) == nil else { throw .invalid("event id") }
         }
-        try reader.finish()
+        try reader.requireEnd()
         if flags == 0 { return .cursors(cursors) }
         let time = WallTime(milliseconds: milliseconds) - margin
         return .recent(cursors, othersAfter: max(WallTime(milliseconds: 0), time))

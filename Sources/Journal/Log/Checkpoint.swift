@@ -88,7 +88,7 @@ struct Checkpoint: Sendable {
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             checkpoint.lastTimes[try reader.origin()] = HybridTime(rawValue: try reader.u64())
         }
-        try reader.finish()
+        try reader.requireEnd()
         return checkpoint
     }
 }

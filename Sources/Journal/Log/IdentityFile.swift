@@ -30,7 +30,7 @@ package struct IdentityFile: Equatable, Sendable {
             var reader = ByteReader(try SealedFile.open(bytes, magic: magic, version: version))
             let identity = IdentityFile(
                 node: NodeID(rawValue: try reader.u64()), epoch: Epoch(rawValue: try reader.u64()))
-            try reader.finish()
+            try reader.requireEnd()
             return identity
         } catch {
             throw .format(file: fileName, error)

@@ -65,7 +65,7 @@ extension Log {
         }
         if isNew { try startSegment(at: firstSequence) }
         let number = segments.activeNumber
-        let bytes = writer.finish(durable: durable)
+        let bytes = writer.encoded(durable: durable)
         do {
             try storage.append(bytes, to: segments[number].name)
         } catch {

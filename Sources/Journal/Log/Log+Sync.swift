@@ -38,7 +38,7 @@ extension Log {
 
     /// Must be called when the sync of a ticket has succeeded.
     package mutating func synced(_ ticket: SyncTicket) {
-        syncProgress.finish()
+        syncProgress.markIdle()
         markDurable(ticket)
     }
 
@@ -53,7 +53,7 @@ extension Log {
     ///
     /// See Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020.
     package mutating func failed(_ error: StorageError) {
-        syncProgress.finish()
+        syncProgress.markIdle()
         syncProgress.fail(error)
     }
 

@@ -15,7 +15,7 @@ package struct SyncProgress: Sendable {
 
     package mutating func start() { isRunning = true }
 
-    package mutating func finish() { isRunning = false }
+    package mutating func markIdle() { isRunning = false }
 
     package mutating func markDirectoryDirty() { isDirectoryDirty = true }
 

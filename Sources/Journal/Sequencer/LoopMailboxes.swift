@@ -24,7 +24,7 @@ package struct LoopMailboxes: Sendable {
     package var isFull: Bool { boxes.contains { $0.bytes > Self.limit } }
 
     /// Adds a batch to every mailbox. Returns the loops that must be woken because their mailbox was empty.
-    package mutating func post(_ batch: [Sequenced]) -> [Int] {
+    package mutating func append(_ batch: [Sequenced]) -> [Int] {
         guard !batch.isEmpty else { return [] }
         let cost = Self.cost(of: batch)
         var woken: [Int] = []
@@ -37,7 +37,7 @@ package struct LoopMailboxes: Sendable {
     }
 
     /// Takes all records of a loop.
-    package mutating func take(_ loop: Int) -> [Sequenced] {
+    package mutating func drain(_ loop: Int) -> [Sequenced] {
         defer { boxes[loop] = Box() }
         guard boxes[loop].start > 0 else { return boxes[loop].records }
         return Array(boxes[loop].records.dropFirst(boxes[loop].start))
@@ -47,9 +47,9 @@ package struct LoopMailboxes: Sendable {
     ///
     /// - Returns: the records, and whether more are left. If so, the loop must continue by itself: it is not woken for
     ///   new records.
-    package mutating func take(_ loop: Int, atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) {
+    package mutating func drain(_ loop: Int, atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) {
         let (start, total) = (boxes[loop].start, boxes[loop].records.count)
-        guard total - start > count else { return (take(loop), false) }
+        guard total - start > count else { return (drain(loop), false) }
         let batch = Array(boxes[loop].records[start..<start + count])
         boxes[loop].start = start + count
         boxes[loop].bytes -= Self.cost(of: batch)

@@ -19,7 +19,7 @@ package func base64URLEncode(_ bytes: [UInt8]) -> String {
     String(unsafeUninitializedCapacity: (bytes.count * 4 + 2) / 3) { text in
         var encoder = Base64URLEncoder(text)
         for byte in bytes { encoder.append(byte) }
-        return encoder.finish()
+        return encoder.flush()
     }
 }
 
@@ -48,7 +48,7 @@ package struct Base64URLEncoder {
     }
 
     /// Writes the remaining bits. Returns the number of characters written.
-    package mutating func finish() -> Int {
+    package mutating func flush() -> Int {
         if held > 0 { write(bits << (6 - held)) }
         held = 0
         return count

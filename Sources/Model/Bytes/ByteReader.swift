@@ -95,7 +95,7 @@ package struct ByteReader {
     }
 
     /// Throws if bytes are left after the last field.
-    package func finish() throws(FormatError) {
+    package func requireEnd() throws(FormatError) {
         guard isAtEnd else { throw .invalid("trailing bytes") }
     }
 

@@ -147,7 +147,7 @@ extension Cursor {
         let version = try reader.u8()
         guard version == Self.formatVersion else { throw .unknownVersion(found: version, known: Self.formatVersion) }
         self = try Cursor.decode(from: &reader)
-        try reader.finish()
+        try reader.requireEnd()
     }
 
     package func encode(into writer: inout ByteWriter) {

@@ -31,7 +31,7 @@ package struct Partition: Hashable, Comparable, Sendable, CustomStringConvertibl
         var encoder = Base64URLEncoder(text)
         encoder.append(origin.node.rawValue)
         encoder.append(origin.epoch.rawValue)
-        var count = encoder.finish()
+        var count = encoder.flush()
         text.initializeElement(at: count, to: UInt8(ascii: "."))
         count += 1
         let digits = generation.decimalDigitCount

@@ -52,7 +52,7 @@ struct ForgottenNames: Equatable, Sendable {
     /// The last deleted generation of a forgotten name; 0 if the name is not forgotten.
     func ended(_ fingerprint: TopicFingerprint) -> UInt32 {
         let bucket = Self.bucket(of: fingerprint)
-        let index = place(of: fingerprint, in: bucket)
+        let index = position(of: fingerprint, in: bucket)
         guard index < buckets[bucket].count, buckets[bucket][index].fingerprint == fingerprint else { return 0 }
         return buckets[bucket][index].ended
     }
@@ -71,7 +71,7 @@ struct ForgottenNames: Equatable, Sendable {
     mutating func insert(_ fingerprint: TopicFingerprint, ended: UInt32) {
         guard ended > 0 else { return }
         let bucket = Self.bucket(of: fingerprint)
-        let index = place(of: fingerprint, in: bucket)
+        let index = position(of: fingerprint, in: bucket)
         if index < buckets[bucket].count, buckets[bucket][index].fingerprint == fingerprint {
             buckets[bucket][index].ended = max(buckets[bucket][index].ended, ended)
             return
@@ -89,7 +89,7 @@ struct ForgottenNames: Equatable, Sendable {
         let fingerprint = TopicFingerprint(name)
         known[fingerprint] = name
         let bucket = Self.bucket(of: fingerprint)
-        let index = place(of: fingerprint, in: bucket)
+        let index = position(of: fingerprint, in: bucket)
         guard index < buckets[bucket].count, buckets[bucket][index].fingerprint == fingerprint else { return }
         buckets[bucket].remove(at: index)
         count -= 1
@@ -103,7 +103,7 @@ struct ForgottenNames: Equatable, Sendable {
     private static func bucket(of fingerprint: TopicFingerprint) -> Int { Int(fingerprint.high >> 54) }
 
     /// The index of a fingerprint in its bucket, or the index at which to insert it.
-    private func place(of fingerprint: TopicFingerprint, in bucket: Int) -> Int {
+    private func position(of fingerprint: TopicFingerprint, in bucket: Int) -> Int {
         var (low, high) = (0, buckets[bucket].count)
         while low < high {
             let middle = (low + high) / 2

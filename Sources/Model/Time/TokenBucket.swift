@@ -21,7 +21,7 @@ package struct TokenBucket: Sendable {
     }
 
     /// Takes a token. Returns false if there is none.
-    package mutating func take(at now: MonotonicTime) -> Bool {
+    package mutating func tryAcquire(at now: MonotonicTime) -> Bool {
         fill(at: now)
         guard level >= Self.token else { return false }
         level -= Self.token

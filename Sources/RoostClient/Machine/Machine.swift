@@ -142,7 +142,7 @@ package struct Machine {
         if let input { perform(input) }
         while link.isConnected, let request = link.outbox.next() {
             link.perform(.send(request.text))
-            if request.isSilent { finish(request, .success(nil)) }
+            if request.isSilent { deliverResult(request, .success(nil)) }
         }
         let isWaiting = link.outbox.count > 0 || !link.unsettled.isEmpty || subscriptions.isWaiting
         if isWaiting, timers[.sweep] == nil { start(.sweep, after: Self.sweep) }
@@ -244,7 +244,7 @@ package struct Machine {
         case "presence": subscriptions.receivedPresence(frame, &link)
         case "typing": subscriptions.receivedTyping(frame, &link)
         case "request": subscriptions.receivedRequest(frame, &link)
-        case "pong": if let ping = link.outbox.answeredPing() { finish(ping, .success(nil)) }
+        case "pong": if let ping = link.outbox.answeredPing() { deliverResult(ping, .success(nil)) }
         case "drain": askedWait = frame["data"]?["retryAfterMs"]?.integer.map { .milliseconds($0) }
         case "auth": expiring(frame)
         case "error": link.report(RoostError(frame))
@@ -258,7 +258,7 @@ package struct Machine {
             frame["ok"]?.bool == true ? .success(frame["data"]) : .failure(RoostError(frame))
         if id == "auth" { return authenticated(outcome) }
         if let request = link.outbox.answered(id) {
-            finish(request, outcome)
+            deliverResult(request, outcome)
         } else if case .failure(let error) = outcome, id == nil {
             link.report(error)
         }
@@ -280,7 +280,7 @@ package struct Machine {
     }
 
     /// Delivers the result of a request to its origin.
-    private mutating func finish(_ request: Request, _ outcome: Result<JSONView?, RoostError>) {
+    private mutating func deliverResult(_ request: Request, _ outcome: Result<JSONView?, RoostError>) {
         switch request.origin {
         case .call(let call): link.perform(.settle(call, outcome.map { $0.map(JSONValue.init) }))
         case .feed(let feed): subscriptions.answered(feed, outcome, strikes: request.strikes, &link)
@@ -321,7 +321,7 @@ package struct Machine {
     private mutating func sweep() {
         let now = link.now
         let error = RoostError(.timeout, "No node answered in time. What was sent may have been done.\(trouble)")
-        for request in link.outbox.remove(where: { $0.deadline <= now }) { finish(request, .failure(error)) }
+        for request in link.outbox.remove(where: { $0.deadline <= now }) { deliverResult(request, .failure(error)) }
         for id in link.unsettled.filter({ $0.value.deadline <= now }).keys.sorted() {
             subscriptions.remove(id, error, &link)
         }
@@ -404,7 +404,7 @@ package struct Machine {
 
     private mutating func refuseAll(_ error: RoostError) {
         if error.code != .closed { link.report(error) }
-        for request in link.outbox.remove(where: { _ in true }) { finish(request, .failure(error)) }
+        for request in link.outbox.remove(where: { _ in true }) { deliverResult(request, .failure(error)) }
         for id in link.unsettled.keys.sorted() { subscriptions.remove(id, error, &link) }
     }
 
@@ -462,7 +462,7 @@ package struct Machine {
                 isGuilty && code == 1009
                 ? RoostError(.messageTooLarge, "The node takes no message of this size.")
                 : RoostError(.disconnected, "The connection ended before the answer (\(code) \(reason)).")
-            finish(request, .failure(error))
+            deliverResult(request, .failure(error))
         }
         guard let url else { return }
         let end = Disconnection(code: code, reason: reason, address: "\(url)", node: node, retryIn: retryIn)

@@ -37,7 +37,7 @@ package struct BackupDirectory: Sendable {
     package func storage() throws(StorageError) -> DirectoryStorage { try DirectoryStorage(path: path) }
 
     /// Syncs all files, then writes the manifest, which marks the backup as complete.
-    package func finish(manifest: [UInt8], in storage: DirectoryStorage) throws(StorageError) {
+    package func commit(manifest: [UInt8], in storage: DirectoryStorage) throws(StorageError) {
         for name in try storage.list() { try storage.sync(name) }
         try storage.create(Self.manifest)
         try storage.append(manifest + [UInt8(ascii: "\n")], to: Self.manifest)

@@ -49,7 +49,7 @@ package final class Backups: Sendable {
     }
 
     /// Starts a backup: a snapshot of the current log.
-    func begin() async -> Result<BackupDescription, Refusal> {
+    func createSnapshot() async -> Result<BackupDescription, Refusal> {
         let now = clock()
         let other: Current? = current.withLock { current in
             if let other = current, now.monotonic - other.lastRead < Self.timeout { return other }

@@ -83,7 +83,7 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
     ///
     /// - Parameter wakeThreshold: only elements that are more urgent than this end the wait. Raise it if the deadline
     ///   is near.
-    package func take(until deadline: MonotonicTime, wakingAbove wakeThreshold: Urgency = .sometime) -> [Element] {
+    package func drain(until deadline: MonotonicTime, wakingAbove wakeThreshold: Urgency = .sometime) -> [Element] {
         pthread_mutex_lock(mutex)
         defer { pthread_mutex_unlock(mutex) }
         self.wakeThreshold = wakeThreshold

@@ -64,7 +64,7 @@ struct LogLoop: ~Copyable {
         while !isClosing {
             let now = clocks().monotonic
             let next = nextWakeup(after: now)
-            for command in mailbox.take(until: next, wakingAbove: wakeThreshold(until: next, from: now)) {
+            for command in mailbox.drain(until: next, wakingAbove: wakeThreshold(until: next, from: now)) {
                 execute(command, written)
             }
             write(written)
@@ -87,7 +87,7 @@ struct LogLoop: ~Copyable {
             }
             if !log.isShortOfSpace { reportRecovery() } else if !isStalled { stall(.full) }
         }
-        while isCompacting { for command in mailbox.take(until: .distantFuture) { execute(command, written) } }
+        while isCompacting { for command in mailbox.drain(until: .distantFuture) { execute(command, written) } }
         write(written)
         syncs.put(nil)
         compactions.put(nil)

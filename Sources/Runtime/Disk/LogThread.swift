@@ -82,7 +82,7 @@ package final class LogThread: Sendable {
         let (mailbox, syncs, compactions) = (mailbox, syncs, compactions)
         let syncThread = LinkThread(name: "roost-sync") {
             while true {
-                for ticket in syncs.take(until: .distantFuture) {
+                for ticket in syncs.drain(until: .distantFuture) {
                     guard let ticket else { return }
                     do throws(StorageError) {
                         try ticket.perform(on: storage)
@@ -95,7 +95,7 @@ package final class LogThread: Sendable {
         }
         let compactionThread = LinkThread(name: "roost-compact") {
             while true {
-                for ticket in compactions.take(until: .distantFuture) {
+                for ticket in compactions.drain(until: .distantFuture) {
                     guard let ticket else { return }
                     mailbox.put(.compacted(ticket.perform(on: storage)))
                 }

@@ -12,14 +12,14 @@ struct ClientBranches {
     /// Adds a branch.
     mutating func insert(_ branch: BranchID, _ form: BranchForm, as connection: ConnectionID) {
         precondition(entries.count < BranchID.limit, "too many branches")
-        let place = place(of: branch)
+        let place = position(of: branch)
         precondition(place == entries.count || entries[place].branch != branch, "branch numbers are unique")
         entries.insert((branch, connection, form), at: place)
     }
 
     /// Removes a branch and returns its session.
     mutating func remove(_ branch: BranchID) -> ConnectionID? {
-        let place = place(of: branch)
+        let place = position(of: branch)
         guard place < entries.count, entries[place].branch == branch else { return nil }
         return entries.remove(at: place).connection
     }
@@ -29,12 +29,12 @@ struct ClientBranches {
     func form(of branch: BranchID) -> BranchForm? { entry(of: branch)?.form }
 
     private func entry(of branch: BranchID) -> (branch: BranchID, connection: ConnectionID, form: BranchForm)? {
-        let place = place(of: branch)
+        let place = position(of: branch)
         return place < entries.count && entries[place].branch == branch ? entries[place] : nil
     }
 
     /// The index of the first entry that is not less than `branch` (binary search).
-    private func place(of branch: BranchID) -> Int {
+    private func position(of branch: BranchID) -> Int {
         var (low, high) = (0, entries.count)
         while low < high {
             let middle = (low + high) / 2

@@ -86,7 +86,7 @@ class ClientConnection: ChannelInboundHandler {
 
     /// Submits the dialect's own requests, which the client did not send.
     func submitDialectRequests(_ requests: [(connection: ConnectionID, request: Request)]) {
-        if !requests.isEmpty { loop.receive(requests) }
+        if !requests.isEmpty { loop.submit(requests) }
     }
 
     /// The channel's socket; nil if it has none.

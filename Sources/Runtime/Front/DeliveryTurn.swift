@@ -17,7 +17,7 @@ struct DeliveryTurn {
 
     /// Call this before a slice is delivered. It continues the current turn, unless the loop did something else in
     /// between.
-    mutating func begin(at now: MonotonicTime) {
+    mutating func startSlice(at now: MonotonicTime) {
         if now > ended + Self.pause { began = now }
     }
 

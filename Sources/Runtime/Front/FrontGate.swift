@@ -21,7 +21,7 @@ package final class FrontGate: Sendable {
     package func seal() { isSealed.store(true, ordering: .sequentiallyConsistent) }
 
     /// Counts a request until ``end()``. Returns whether it may be answered.
-    func begin() -> Bool {
+    func admitRequest() -> Bool {
         unanswered.add(1, ordering: .sequentiallyConsistent)
         return !isSealed.load(ordering: .sequentiallyConsistent)
     }

@@ -166,8 +166,8 @@ package final class FrontLoop {
         freeIndexes.append(connection.index)
     }
 
-    func receive(_ requests: [(connection: ConnectionID, request: Request)]) {
-        shard.receive(requests, at: settings.clock(), into: &effects)
+    func submit(_ requests: [(connection: ConnectionID, request: Request)]) {
+        shard.execute(requests, at: settings.clock(), into: &effects)
         // Messages that these requests published are in this loop's own mailbox now. Deliver them without waiting for a
         // wakeup.
         deliver()
@@ -183,8 +183,8 @@ package final class FrontLoop {
     /// that the loop checks its sockets first.
     private func deliver() {
         let now = settings.clock()
-        turn.begin(at: now.monotonic)
-        let (batch, hasMore) = ledger.take(atMost: DeliveryTurn.slice)
+        turn.startSlice(at: now.monotonic)
+        let (batch, hasMore) = ledger.drainMailbox(atMost: DeliveryTurn.slice)
         shard.deliver(batch, at: now, into: &effects)
         executeEffects()
         let isOver = turn.end(at: settings.clock().monotonic)
@@ -269,7 +269,7 @@ package final class FrontLoop {
 
     /// Starts the shard. Call it once the loop can receive messages.
     func startShard() {
-        shard.begin(at: settings.clock(), into: &effects)
+        shard.startQueueGroups(at: settings.clock(), into: &effects)
         executeEffects()
     }
 
@@ -279,7 +279,7 @@ package final class FrontLoop {
     }
 
     func deliver(_ peerMessage: PeerMessage) {
-        shard.receive(peerMessage, at: settings.clock(), into: &effects)
+        shard.route(peerMessage, at: settings.clock(), into: &effects)
         executeEffects()
     }
 

@@ -86,7 +86,7 @@ extension FrontLoop {
         let call = HTTPCall(commands, as: principal, from: address, answer: answer)
         guard !commands.isEmpty else { return call.sendReplies() }
         let connection = open({ _ in .httpCall(call) }, principal: principal, speaking: SessionSummary.requestDialect)
-        receive(call.requests.map { (connection, $0) })
+        submit(call.requests.map { (connection, $0) })
     }
 
     /// Runs a command with several replies. Each further reply is produced only after ``requestNextReply(_:)``.
@@ -101,7 +101,7 @@ extension FrontLoop {
         let connection = open({ _ in .httpCall(call) }, principal: principal, speaking: SessionSummary.requestDialect)
         // The shard treats the call as a congested client, except when it requests the next reply.
         congested(connection)
-        receive(call.requests.map { (connection, $0) })
+        submit(call.requests.map { (connection, $0) })
         return connection
     }
 

@@ -68,8 +68,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
             parent: context.channel, carrier: self, isSecure: isSecure, budget: settings.requestBudget,
             halfClosedLimit: settings.halfClosedLimit)
         self.stream = stream
-        shared.http.take(stream)
-        stream.begin()
+        shared.http.serve(stream)
+        stream.activate()
     }
 
     func handlerRemoved(context: ChannelHandlerContext) { connectionEnded(context) }

@@ -61,7 +61,7 @@ final class WebSocketConnection: ClientConnection {
         unansweredPings = 0
         bytes.withUnsafeReadableBytes { raw in
             var taken = 0
-            while taken < raw.count, let count = receive(UnsafeRawBufferPointer(rebasing: raw[taken...])) {
+            while taken < raw.count, let count = decodeFrames(UnsafeRawBufferPointer(rebasing: raw[taken...])) {
                 taken += count
             }
         }
@@ -70,14 +70,14 @@ final class WebSocketConnection: ClientConnection {
     /// Processes the next bytes. May stop early if compressed messages inflate to much more data.
     ///
     /// - Returns: the number of processed bytes; nil if the client violated the protocol and the connection closes.
-    private func receive(_ bytes: UnsafeRawBufferPointer) -> Int? {
+    private func decodeFrames(_ bytes: UnsafeRawBufferPointer) -> Int? {
         var events: [MessageEvent] = []
         do throws(ProtocolViolation) {
             let count = try assembler.receive(bytes, pausingAfter: Self.inflatedAtOnce, into: &events)
-            receive(events)
+            dispatch(events)
             return count
         } catch {
-            receive(events)
+            dispatch(events)
             guard stage == .open else { return nil }
             loop.counters.violations += 1
             switch error {
@@ -105,7 +105,7 @@ final class WebSocketConnection: ClientConnection {
     /// before the next one is inflated. 64 KiB, the maximum size of a read.
     private static let inflatedAtOnce = 65_536
 
-    private func receive(_ events: [MessageEvent]) {
+    private func dispatch(_ events: [MessageEvent]) {
         guard connection != nil else { return }
         var requests: [(connection: ConnectionID, request: Request)] = []
         // Combine the pongs of one read. Thousands of tiny frames in separate buffers would need much memory.
@@ -167,7 +167,7 @@ final class WebSocketConnection: ClientConnection {
 
     private func submit(_ requests: inout [(connection: ConnectionID, request: Request)]) {
         guard !requests.isEmpty, stage == .open else { return }
-        loop.receive(requests)
+        loop.submit(requests)
         requests = []
     }
 

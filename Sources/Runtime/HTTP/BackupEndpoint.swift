@@ -14,7 +14,7 @@ struct BackupEndpoint: Sendable {
         router.post("/api/v1/backups") { request, context in
             await answer(request) {
                 try await rest.recording(AuditedAction(.backUp, on: services.identity.name), request, context) {
-                    try await begin()
+                    try await createSnapshot()
                 }
             }
         }
@@ -40,7 +40,7 @@ struct BackupEndpoint: Sendable {
         }
     }
 
-    private func begin() async throws -> Response {
+    private func createSnapshot() async throws -> Response {
         let backup = try await services.beginBackup().get()
         return .success(.created) { $0.backup(backup) }
     }

@@ -32,7 +32,7 @@ struct HTTPServing: Sendable {
                 maxHeaderFieldCount: settings.headFieldLimit))
         let http = HTTP1Channel(
             responder: { request, writer, channel in
-                let isOpen = gate.begin()
+                let isOpen = gate.admitRequest()
                 defer { gate.end() }
                 let source = ApplicationRequestContextSource(channel: channel, logger: logger)
                 var response =

@@ -72,7 +72,7 @@ final class HTTPStream: Channel, ChannelCore {
     // MARK: From the connection
 
     /// Opens the stream and requests the first bytes. The HTTP handlers must have been added before.
-    func begin() {
+    func activate() {
         isOpen.store(true, ordering: .relaxed)
         pipeline.fireChannelRegistered()
         pipeline.fireChannelActive()
@@ -84,7 +84,7 @@ final class HTTPStream: Channel, ChannelCore {
     ///
     /// A connection answers one request at a time, so each call replaces the previous one. Callbacks on ``closeFuture``
     /// would accumulate instead, one for each request, until the connection closes.
-    func carry(_ call: StreamedCall) {
+    func serve(_ call: StreamedCall) {
         let isOpen = self.call.withLock { current in
             current = call
             return isActive && !isLimitReached.load(ordering: .relaxed)

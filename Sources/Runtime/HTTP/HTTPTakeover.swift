@@ -16,13 +16,13 @@ struct HTTPTakeover: Sendable {
 
     /// Adds Hummingbird's handlers to the channel and serves its requests until it is closed. Must be called on the
     /// channel's event loop.
-    func take(_ channel: any Channel) {
+    func serve(_ channel: any Channel) {
         let set = http.setup(channel: channel, logger: logger)
         set.whenComplete { [http, logger, served] result in
             switch result {
             case .failure: channel.close(promise: nil)
             case .success(let value):
-                served.begin()
+                served.add()
                 Task {
                     await http.handle(value: value, logger: logger)
                     served.end()
@@ -45,7 +45,7 @@ private final class ServedConnections: Sendable {
 
     var count: Int { state.withLock { $0.count } }
 
-    func begin() { state.withLock { $0.count += 1 } }
+    func add() { state.withLock { $0.count += 1 } }
 
     func end() {
         let waiting = state.withLock { state in

@@ -28,7 +28,7 @@ struct QueryEndpoint {
 
     func respond(_ context: RoostContext) async throws -> Response {
         let call = StreamedCall(.query(query), as: principal, from: address, on: front)
-        (context.channel as? HTTPStream)?.carry(call)
+        (context.channel as? HTTPStream)?.serve(call)
         guard let first = await call.next() else {
             throw Refusal.unavailable("the query has ended before its first row")
         }

@@ -16,7 +16,7 @@ extension RESTEndpoint {
         let principal = try principal(request).get()
         let call = StreamedCall(
             .trace(try traceCommand(request)), as: principal, from: context.address, on: front(of: context))
-        (context.channel as? HTTPStream)?.carry(call)
+        (context.channel as? HTTPStream)?.serve(call)
         guard let first = await call.next() else { throw Refusal.draining }
         if case .refused(let refusal) = first { throw refusal }
         let body = ResponseBody { [gate] writer in

@@ -17,7 +17,7 @@ final class RequestBudget: Sendable {
     /// - Returns: nil if the request is within the limit; otherwise the time after which to retry. A refused request is
     ///   not counted.
     func charge(at now: MonotonicTime) -> Duration? {
-        bucket.withLock { bucket in bucket.take(at: now) ? nil : bucket.nextToken - now }
+        bucket.withLock { bucket in bucket.tryAcquire(at: now) ? nil : bucket.nextToken - now }
     }
 
     /// Whether a request counts against the limit. All do, except for public paths and for the parts of a backup, which

@@ -130,7 +130,7 @@ extension Engine: NodeServices {
         }
     }
 
-    package func beginBackup() async -> Result<BackupDescription, Refusal> { await backups.begin() }
+    package func beginBackup() async -> Result<BackupDescription, Refusal> { await backups.createSnapshot() }
 
     package func readBackup(
         _ id: String, file: String, at position: Int, count: Int

@@ -67,7 +67,7 @@ package enum Node {
         _ start: StartPhase,
         _ logger: Logger
     ) async throws -> Outcome {
-        start.begin()
+        start.markStarting()
         var endpoint = await StartingEndpoint.open(on: configuration.listen)
         let authentication: Authentication
         let engine: Engine

@@ -81,7 +81,7 @@ package final class SharedLedger: Sendable {
         let (result, woken, hasMail) = state.withLock { state in
             var batch: [Sequenced] = []
             let result = body(&state.sequencer, &batch)
-            let woken = state.mailboxes.post(batch)
+            let woken = state.mailboxes.append(batch)
             if !batch.isEmpty { queues.enqueue(batch) }
             return (result, woken, !batch.isEmpty)
         }
@@ -116,7 +116,7 @@ package final class SharedLedger: Sendable {
     /// Empties a loop's mailbox and returns the initial state for its shard, in one step.
     func start(_ loop: Int, of loops: Int) -> LoopStart {
         state.withLock { state in
-            _ = state.mailboxes.take(loop)
+            _ = state.mailboxes.drain(loop)
             let topics = state.sequencer.registry.liveTopics
             var heads: [TopicName: Cursor] = [:]
             for topic in topics { heads[topic.name] = state.sequencer.heads(of: topic.name) }
@@ -127,15 +127,15 @@ package final class SharedLedger: Sendable {
         }
     }
 
-    func take(_ loop: Int) -> [Sequenced] { state.withLock { $0.mailboxes.take(loop) } }
+    func drainMailbox(_ loop: Int) -> [Sequenced] { state.withLock { $0.mailboxes.drain(loop) } }
 
-    func take(_ loop: Int, atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) {
-        state.withLock { $0.mailboxes.take(loop, atMost: count) }
+    func drainMailbox(_ loop: Int, atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) {
+        state.withLock { $0.mailboxes.drain(loop, atMost: count) }
     }
 
-    func takeWithHeads(_ loop: Int, of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced]) {
+    func drainMailboxWithHeads(_ loop: Int, of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced]) {
         state.withLock { state in
-            (topics.map { state.sequencer.heads(of: $0) }, state.sequencer.sequence, state.mailboxes.take(loop))
+            (topics.map { state.sequencer.heads(of: $0) }, state.sequencer.sequence, state.mailboxes.drain(loop))
         }
     }
 
@@ -203,12 +203,12 @@ package final class LoopLedger: Ledger, Sendable {
         if mustWakeLog.exchange(false, ordering: .relaxed) { shared.wakeLog() }
     }
 
-    package func take() -> [Sequenced] { shared.take(loop) }
+    package func drainMailbox() -> [Sequenced] { shared.drainMailbox(loop) }
 
-    package func take(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) { shared.take(loop, atMost: count) }
+    package func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) { shared.drainMailbox(loop, atMost: count) }
 
     package func heads(of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced]) {
-        shared.takeWithHeads(loop, of: topics)
+        shared.drainMailboxWithHeads(loop, of: topics)
     }
 
     private func write(

@@ -9,7 +9,7 @@ final class StartPhase: Sendable {
     private let isStarting = Atomic<Bool>(false)
     private let isRequested = Atomic<Bool>(false)
 
-    func begin() { isStarting.store(true, ordering: .relaxed) }
+    func markStarting() { isStarting.store(true, ordering: .relaxed) }
 
     func end() { isStarting.store(false, ordering: .relaxed) }
 

@@ -130,7 +130,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
 
     private func run() {
         control.withLock { $0.isWanted = false }
-        service.turns.begin(ObjectIdentifier(self), of: share)
+        service.turns.waitForTurn(ObjectIdentifier(self), of: share)
         memory.enter()
         do throws(QueryStop) {
             try slice()

@@ -103,7 +103,7 @@ final class QueryTurns: Sendable {
     }
 
     /// Waits for a turn.
-    func begin(_ query: ObjectIdentifier, of share: QueryShare) {
+    func waitForTurn(_ query: ObjectIdentifier, of share: QueryShare) {
         let signal = DispatchSemaphore(value: 0)
         state.withLock { state in
             state.waiting.append(Waiting(query: query, share: share, signal: signal))
@@ -129,7 +129,7 @@ final class QueryTurns: Sendable {
         }
         guard isOver else { return }
         end(query)
-        begin(query, of: share)
+        waitForTurn(query, of: share)
     }
 
     private func assignTurns(_ state: inout State) {

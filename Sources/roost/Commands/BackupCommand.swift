@@ -66,7 +66,7 @@ struct BackupCommand: AsyncParsableCommand {
                     + "(\(check.damage.map(\.description).joined(separator: "; "))). "
                     + "The node repairs it from its peers: try again later, or back up another node")
         }
-        try orBroken { try target.finish(manifest: Array(manifest.bytes), in: storage) }
+        try orBroken { try target.commit(manifest: Array(manifest.bytes), in: storage) }
         if client.json { return writeLine(manifest.bytes) }
         writeLine(
             "\(directory): \(check.records) records in \(check.segments) segments, \(check.bytes) bytes, all verified")

@@ -25,7 +25,7 @@ struct QueueGroupsTests {
         let creation = TopicCreation(
             name: key.topic, kind: .stream, durability: .disk, owner: "alice", groups: [], settings: TopicSettings())
         guard case .success(let write) = ledger.createTopic(creation) else { preconditionFailure("the topic is new") }
-        _ = ledger.take()
+        _ = ledger.drainMailbox()
         var topics = Topics(deliveredThrough: ledger.sequence)
         topics.insert(write.definition, heads: Cursor())
         return (ledger, topics)
@@ -37,7 +37,7 @@ struct QueueGroupsTests {
             topic: key.topic, event: "e", key: nil, publisher: "", source: "", messageID: nil, timeToLive: nil,
             payload: Array("1".utf8))
         _ = ledger.publish([draft])
-        for item in ledger.take() { groups.offer(item, item.record.message!, &topics, &turn) }
+        for item in ledger.drainMailbox() { groups.offer(item, item.record.message!, &topics, &turn) }
     }
 
     private func work(in turn: Turn) -> [GroupDelivery] {
@@ -129,7 +129,7 @@ struct GroupMembershipsTests {
         var turn = Turn()
         memberships.join(key, ackTimeout: .seconds(30), Participant(1), &turn)
         #expect(!memberships.accepts(work(1)))
-        memberships.begin(in: key.topic, .number(1), heads: nil)
+        memberships.activate(in: key.topic, .number(1), heads: nil)
         #expect(memberships.accepts(work(1)))
         let number = memberships.add(work(1), &turn)
         memberships.acknowledge(number, .named("1"), Participant(2), &turn)
@@ -145,7 +145,7 @@ struct GroupMembershipsTests {
         var memberships = GroupMemberships(settings: ShardSettings(), place: ShardLocation())
         var turn = Turn()
         memberships.join(key, ackTimeout: .seconds(30), Participant(1), &turn)
-        memberships.begin(in: key.topic, .number(1), heads: nil)
+        memberships.activate(in: key.topic, .number(1), heads: nil)
         let (kept, lost) = (memberships.add(work(1), &turn), memberships.add(work(1, from: 3), &turn))
         memberships.forgetDeliveries(ofRunsExcept: [TestLedger.origin(2)])
         memberships.acknowledge(lost, .named("1"), Participant(1), &turn)
@@ -166,14 +166,14 @@ struct GroupSharesTests {
     func takeover() {
         let settings = ShardSettings()
         var shares = GroupShares(own: own, settings: settings)
-        let begin = shares.begin(at: .zero)
+        let begin = shares.scheduleFirstAssignment(at: .zero)
         #expect(begin == .after(settings.firstTakeover))
         _ = shares.update([other], hasOtherNews: false, at: .zero)
-        _ = shares.settle(at: begin)
+        _ = shares.reassign(at: begin)
         #expect(shares.includes(partition(own), of: key) && !shares.includes(partition(other), of: key))
         let due = shares.update([], hasOtherNews: false, at: begin)
         #expect(due == begin + settings.takeoverDelay && !shares.includes(partition(other), of: key))
-        #expect(shares.settle(at: due!) != nil)
+        #expect(shares.reassign(at: due!) != nil)
         #expect(shares.includes(partition(other), of: key))
         let withoutAck = GroupKey(topic: key.topic, name: "g", acknowledges: false)
         #expect(!shares.includes(partition(other), of: withoutAck))
@@ -186,7 +186,7 @@ struct GroupSharesTests {
             let takers = living.filter { own in
                 var shares = GroupShares(own: own, settings: ShardSettings())
                 _ = shares.update(Set(living).subtracting([own]), hasOtherNews: false, at: .zero)
-                _ = shares.settle(at: .zero)
+                _ = shares.reassign(at: .zero)
                 return shares.includes(partition(TestLedger.origin(UInt64(ended))), of: key)
             }
             #expect(takers.count == 1, "run \(ended)")

@@ -95,10 +95,10 @@ struct RequestRouterTests {
             id: id, connection: .number(1), session: "s1", topic: service, user: "bob", timeout: .seconds(1),
             payload: Array("1".utf8))
         router.registerResponder(service, Participant(1), &turn)
-        router.show(request, sessions, &turn)
+        router.deliverToResponder(request, sessions, &turn)
         #expect(turn.words == ["set responder service s1", "another peer message to node 2"])
         router.activateResponder(service, Participant(1), &turn)
-        router.show(request, sessions, &turn)
+        router.deliverToResponder(request, sessions, &turn)
         #expect(turn.words.dropFirst(2) == ["1 request service 1 by bob"] && router.announcedCount == 1)
     }
 }

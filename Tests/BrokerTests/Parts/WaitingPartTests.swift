@@ -76,7 +76,7 @@ struct RunningQueriesTests {
 
     private func begin(_ id: UInt64, _ queries: inout RunningQueries) -> Bool {
         guard let next = queries.next(for: client) else { return false }
-        queries.begin(
+        queries.register(
             RunningQuery(connection: client, reference: next.reference, topics: []), as: QueryID(rawValue: id))
         return true
     }

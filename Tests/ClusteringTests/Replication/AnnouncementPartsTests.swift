@@ -58,12 +58,12 @@ struct SubscriberCountsTests {
         let (one, other) = (try TopicName("one"), try TopicName("other"))
         let (second, third) = (NodeID(rawValue: 2), NodeID(rawValue: 3))
         var counts = SubscriberCounts()
-        counts.receive([one: 2], from: second)
-        counts.receive([one: 3], from: third)
+        counts.merge([one: 2], from: second)
+        counts.merge([one: 3], from: third)
         #expect(counts.remote(one) == 5)
-        counts.receive([one: 0, other: 4], from: second)
+        counts.merge([one: 0, other: 4], from: second)
         #expect(counts.remote(one) == 5 && counts.remote(other) == 4)
-        counts.receive([other: 1], from: second)
+        counts.merge([other: 1], from: second)
         #expect(counts.remote(one) == 3 && counts.remote(other) == 1)
         counts.forget(third)
         #expect(counts.remote(one) == 0)
@@ -101,9 +101,9 @@ struct PresenceAnnouncementsTests {
     ) -> [PresenceShift] {
         sender.items(after: receiver.version(of: node), in: WireVersions.spoken.highest).flatMap { item in
             switch item {
-            case .presence(let base, let changes): return receiver.receive(changes, base: base, from: node)
+            case .presence(let base, let changes): return receiver.merge(changes, base: base, from: node)
             case .presenceSet(let version, let isFirst, let isLast, let entries):
-                return receiver.receive(entries, version: version, isFirst: isFirst, isLast: isLast, from: node)
+                return receiver.merge(entries, version: version, isFirst: isFirst, isLast: isLast, from: node)
             default:
                 Issue.record("\(item) does not announce presence")
                 return []
@@ -129,10 +129,10 @@ struct PresenceAnnouncementsTests {
     @Test("that do not follow what is here are ignored")
     func order() {
         var right = PresenceAnnouncements(node: second)
-        #expect(right.receive([set("a")], base: 0, from: first).isEmpty)
-        _ = right.receive([], version: 4, isFirst: true, isLast: true, from: first)
-        #expect(right.receive([set("a")], base: 5, from: first).isEmpty)
-        #expect(right.receive([set("a")], base: 4, from: first).count == 1)
+        #expect(right.merge([set("a")], base: 0, from: first).isEmpty)
+        _ = right.merge([], version: 4, isFirst: true, isLast: true, from: first)
+        #expect(right.merge([set("a")], base: 5, from: first).isEmpty)
+        #expect(right.merge([set("a")], base: 4, from: first).count == 1)
     }
 
     @Test("are confirmed once, when every peer has their version")

@@ -113,14 +113,14 @@ struct PeerReadsTests {
         reads.pull(origin, after: none, limit: 1)
         reads.pull(Origin(node: origin.node, epoch: Epoch(rawValue: 301)), after: none, limit: 1)
         #expect(reads.nextPull(byteLimit: 1)?.from == 0 && reads.nextPull(byteLimit: 1) == nil)
-        #expect(reads.receive(chunk(next: 9, isAtEnd: false), of: origin)?.count == 1)
+        #expect(reads.makeItems(chunk(next: 9, isAtEnd: false), of: origin)?.count == 1)
         let next = reads.nextPull(byteLimit: 1)
         let read = try #require(next)
         #expect(read.from == 9 && read.after[Int(Slot.system.index)] == 4)
         reads.pullFailed(origin)
         #expect(reads.nextPull(byteLimit: 1)?.from == 9)
-        #expect(reads.receive(chunk(next: 12, isAtEnd: true), of: origin)?.count == 2)
-        #expect(reads.nextPull(byteLimit: 1) == nil && reads.receive(chunk(next: 12, isAtEnd: true), of: origin) == nil)
+        #expect(reads.makeItems(chunk(next: 12, isAtEnd: true), of: origin)?.count == 2)
+        #expect(reads.nextPull(byteLimit: 1) == nil && reads.makeItems(chunk(next: 12, isAtEnd: true), of: origin) == nil)
     }
 
     @Test("gives only the run that the peer has lost, and says when that was all")

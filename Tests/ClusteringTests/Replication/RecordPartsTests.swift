@@ -14,13 +14,13 @@ struct RecordPullsTests {
     @Test("end at once if they brought records, and after a pause if they brought none")
     func finished() {
         var pulls = RecordPulls()
-        pulls.begin(origin, from: holder, at: .zero)
+        pulls.startPull(origin, from: holder, at: .zero)
         #expect(!finish(&pulls, by: NodeID(rawValue: 3)) && !finish(&pulls, by: holder) && pulls.isPulling(origin))
         pulls.expire(after: .seconds(5), at: .zero + .milliseconds(999))
         #expect(pulls.isPulling(origin))
         pulls.expire(after: .seconds(5), at: .zero + .seconds(1))
         #expect(!pulls.isPulling(origin))
-        pulls.begin(origin, from: holder, at: .zero)
+        pulls.startPull(origin, from: holder, at: .zero)
         pulls.progressed(origin, at: .zero)
         #expect(finish(&pulls, by: holder) && !pulls.isPulling(origin))
     }
@@ -28,7 +28,7 @@ struct RecordPullsTests {
     @Test("end with the lane of the peer, and no others do")
     func lane() {
         var pulls = RecordPulls()
-        pulls.begin(origin, from: holder, at: .zero)
+        pulls.startPull(origin, from: holder, at: .zero)
         pulls.end(from: NodeID(rawValue: 3))
         #expect(pulls.isPulling(origin))
         pulls.end(from: holder)

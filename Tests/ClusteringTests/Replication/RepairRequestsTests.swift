@@ -25,11 +25,11 @@ struct RepairRequestsTests {
         requests.add([run(1...3)], at: .zero)
         #expect(requests.next(for: second, at: .zero) == run(1...3))
         #expect(requests.next(for: second, at: .zero) == nil && requests.next(for: third, at: .zero) == nil)
-        let isMissing = requests.receive(record(2), from: second, at: .zero)
+        let isMissing = requests.keepIfMissing(record(2), from: second, at: .zero)
         #expect(isMissing)
         #expect(
-            !requests.receive(record(2), from: second, at: .zero)
-                && !requests.receive(record(4), from: second, at: .zero))
+            !requests.keepIfMissing(record(2), from: second, at: .zero)
+                && !requests.keepIfMissing(record(4), from: second, at: .zero))
         requests.answered(run(1...3), by: second)
         #expect(requests.next(for: second, at: .zero) == nil)
         #expect(requests.next(for: third, at: .zero) == run(1...1))
@@ -42,7 +42,7 @@ struct RepairRequestsTests {
         requests.add([run(1...3)], at: .zero)
         let holders = [second, third]
         func settle() -> [RepairOutcome] {
-            requests.settle(holders: holders, reachable: holders, timeout: timeout, at: .zero).map(\.outcome)
+            requests.removeCompleted(holders: holders, reachable: holders, timeout: timeout, at: .zero).map(\.outcome)
         }
         for holder in holders {
             #expect(settle().isEmpty)
@@ -57,7 +57,7 @@ struct RepairRequestsTests {
         var requests = RepairRequests()
         requests.add([run(1...3)], at: .zero)
         func outcomes(after time: Duration) -> [RepairOutcome] {
-            requests.settle(holders: [second], reachable: [], timeout: timeout, at: .zero + time).map(\.outcome)
+            requests.removeCompleted(holders: [second], reachable: [], timeout: timeout, at: .zero + time).map(\.outcome)
         }
         #expect(outcomes(after: timeout - .milliseconds(1)).isEmpty)
         #expect(outcomes(after: timeout) == [.unavailable])

@@ -14,7 +14,7 @@ struct DiskMailboxTests {
         let thread = LinkThread(name: "taker") {
             var count = 0
             while count < 2 * rounds {
-                for element in mailbox.take(until: .distantFuture) {
+                for element in mailbox.drain(until: .distantFuture) {
                     count += 1
                     taken.put(element)
                 }
@@ -26,7 +26,7 @@ struct DiskMailboxTests {
             // If this call returns that the thread must be woken, the other caller is about to wake it.
             _ = mailbox.enqueue(2 * round, .soon)
             mailbox.put(2 * round + 1, urgency)
-            while came.count < 2 * round + 2, LinkClock.now() < deadline { came += taken.take(until: deadline) }
+            while came.count < 2 * round + 2, LinkClock.now() < deadline { came += taken.drain(until: deadline) }
         }
         #expect(came == Array(0..<2 * rounds))
         mailbox.wake()
@@ -37,7 +37,7 @@ struct DiskMailboxTests {
     func rests() {
         let mailbox = DiskMailbox<Int>()
         func look(_ threshold: DiskMailbox<Int>.Urgency) -> [Int] {
-            mailbox.take(until: LinkClock.now(), wakingAbove: threshold)
+            mailbox.drain(until: LinkClock.now(), wakingAbove: threshold)
         }
         #expect(look(.soon) == [])
         #expect(!mailbox.enqueue(1, .sometime) && !mailbox.enqueue(2, .soon) && mailbox.enqueue(3, .now))
@@ -55,12 +55,12 @@ struct DiskMailboxTests {
     @Test("wakes a thread that is about to sleep for a long time")
     func restIsOver() {
         let mailbox = DiskMailbox<Int>()
-        #expect(mailbox.take(until: LinkClock.now(), wakingAbove: .sooner) == [])
+        #expect(mailbox.drain(until: LinkClock.now(), wakingAbove: .sooner) == [])
         // It is awake, and about to sleep for long.
         #expect(!mailbox.enqueue(1, .soon))
-        #expect(mailbox.take(until: LinkClock.now() + .seconds(3_600)) == [1])
-        #expect(mailbox.take(until: LinkClock.now(), wakingAbove: .sooner) == [])
+        #expect(mailbox.drain(until: LinkClock.now() + .seconds(3_600)) == [1])
+        #expect(mailbox.drain(until: LinkClock.now(), wakingAbove: .sooner) == [])
         #expect(!mailbox.enqueue(2, .sooner))
-        #expect(mailbox.take(until: LinkClock.now() + .seconds(3_600), wakingAbove: .soon) == [2])
+        #expect(mailbox.drain(until: LinkClock.now() + .seconds(3_600), wakingAbove: .soon) == [2])
     }
 }

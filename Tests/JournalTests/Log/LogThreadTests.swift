@@ -25,7 +25,7 @@ struct LogThreadTests {
 
         private func next(until deadline: MonotonicTime) -> LogThread.Notice? {
             taken.withLock { taken in
-                if taken.isEmpty { taken = mailbox.take(until: deadline) }
+                if taken.isEmpty { taken = mailbox.drain(until: deadline) }
                 return taken.isEmpty ? nil : taken.removeFirst()
             }
         }
@@ -51,7 +51,7 @@ struct LogThreadTests {
                 topic: .news, generation: 1, mode: .following(cursor: Cursor(), after: 0, through: through),
                 messageLimit: 10_000, byteLimit: 1 << 24)
         ) { replies.put($0) }
-        return replies.take(until: LinkClock.now() + testTimeout).first
+        return replies.drain(until: LinkClock.now() + testTimeout).first
     }
 
     @Test("writes in order, syncs, and reports what is durable")
@@ -139,7 +139,7 @@ struct LogThreadTests {
             _ = thread.enqueue(batch, bytes: 600)
             let answers = DiskMailbox<TopicStatistics>()
             thread.statistics(of: .news, generation: 1) { answers.put($0) }
-            #expect(answers.take(until: LinkClock.now() + testTimeout).first?.messages == count)
+            #expect(answers.drain(until: LinkClock.now() + testTimeout).first?.messages == count)
         }
         thread.close()
     }
@@ -158,10 +158,10 @@ struct LogThreadTests {
         }
         thread.append([author.creation()])
         thread.append([author.message()])
-        #expect(try replies.take(until: LinkClock.now() + testTimeout).first?.get().sequences == [2])
+        #expect(try replies.drain(until: LinkClock.now() + testTimeout).first?.get().sequences == [2])
         thread.close()
         #expect(throws: StorageError.failed("the log is closed")) {
-            try replies.take(until: LinkClock.now() + testTimeout).first?.get()
+            try replies.drain(until: LinkClock.now() + testTimeout).first?.get()
         }
     }
 
@@ -178,7 +178,7 @@ struct LogThreadTests {
         let next = author.message()
         let sequences = DiskMailbox<[UInt64]>()
         // Block the thread until both other calls are waiting. The first of them has something to write.
-        thread.read(read) { _ in _ = gate.take(until: LinkClock.now() + testTimeout) }
+        thread.read(read) { _ in _ = gate.drain(until: LinkClock.now() + testTimeout) }
         thread.read(read) { page in
             thread.append([next])
             sequences.put((try? page.get().sequences) ?? [])
@@ -187,7 +187,7 @@ struct LogThreadTests {
         gate.put(true)
         var answers: [[UInt64]] = []
         while answers.count < 2 {
-            let more = sequences.take(until: LinkClock.now() + testTimeout)
+            let more = sequences.drain(until: LinkClock.now() + testTimeout)
             guard !more.isEmpty else { break }
             answers += more
         }
@@ -245,7 +245,7 @@ struct LogThreadTests {
         settings.slowSyncLimit = .milliseconds(20)
         let thread = try thread(settings)
         let gate = DiskMailbox<Bool>()
-        storage.onSync { _ = gate.take(until: LinkClock.now() + testTimeout) }
+        storage.onSync { _ = gate.drain(until: LinkClock.now() + testTimeout) }
         thread.append([author.creation(), author.message()])
         #expect(notices.first { if case .slow(.milliseconds(20)) = $0 { true } else { nil } } == true)
         #expect(try read(thread)?.get().sequences == [2], "reads go on")
@@ -287,11 +287,11 @@ struct LogThreadTests {
         #expect(notices.first { if case .compacted(let done) = $0 { done.dropped > 0 } else { nil } } == true)
         let statistics = DiskMailbox<TopicStatistics>()
         thread.statistics(of: .news, generation: 1) { statistics.put($0) }
-        #expect(statistics.take(until: LinkClock.now() + testTimeout).first?.messages == 1)
+        #expect(statistics.drain(until: LinkClock.now() + testTimeout).first?.messages == 1)
         let chunks = DiskMailbox<Result<JournalChunk, StorageError>>()
         let none = [UInt64](repeating: 0, count: Slot.count)
         thread.scan(JournalRead(origin: .first, from: 1, after: none, byteLimit: 1_000)) { chunks.put($0) }
-        let chunk = try #require(try chunks.take(until: LinkClock.now() + testTimeout).first?.get())
+        let chunk = try #require(try chunks.drain(until: LinkClock.now() + testTimeout).first?.get())
         #expect(chunk.isAtEnd && chunk.needsSnapshot)
         thread.close()
     }

@@ -26,39 +26,39 @@ struct LoopMailboxesTests {
         var taken: [UInt64] = []
         var next: UInt64 = 1
         for _ in 0..<20 {
-            _ = mailboxes.post(try records(next...next + 49))
+            _ = mailboxes.append(try records(next...next + 49))
             next += 50
-            let (batch, hasMore) = mailboxes.take(0, atMost: count)
+            let (batch, hasMore) = mailboxes.drain(0, atMost: count)
             #expect(batch.count <= count)
             taken += batch.map(\.sequence)
             #expect(hasMore == (taken.count < Int(next) - 1))
         }
-        taken += mailboxes.take(0).map(\.sequence)
+        taken += mailboxes.drain(0).map(\.sequence)
         #expect(taken == Array(1..<next))
-        #expect(mailboxes.take(1).map(\.sequence) == Array(1..<next), "the other loop's box is its own")
-        #expect(mailboxes.take(0, atMost: count) == ([], false))
+        #expect(mailboxes.drain(1).map(\.sequence) == Array(1..<next), "the other loop's box is its own")
+        #expect(mailboxes.drain(0, atMost: count) == ([], false))
     }
 
     @Test("wake a loop if its mailbox was empty, but not if it has left records there")
     func wakes() throws {
         var mailboxes = LoopMailboxes(loops: 2)
-        #expect(mailboxes.post(try records(1...10)) == [0, 1])
-        #expect(mailboxes.take(0, atMost: 9).hasMore)
-        #expect(mailboxes.post(try records(11...11)) == [])
-        #expect(!mailboxes.take(0, atMost: 2).hasMore)
-        #expect(mailboxes.post(try records(12...12)) == [0])
-        _ = mailboxes.take(1)
-        #expect(mailboxes.post(try records(13...13)) == [1])
+        #expect(mailboxes.append(try records(1...10)) == [0, 1])
+        #expect(mailboxes.drain(0, atMost: 9).hasMore)
+        #expect(mailboxes.append(try records(11...11)) == [])
+        #expect(!mailboxes.drain(0, atMost: 2).hasMore)
+        #expect(mailboxes.append(try records(12...12)) == [0])
+        _ = mailboxes.drain(1)
+        #expect(mailboxes.append(try records(13...13)) == [1])
     }
 
     @Test("are full while one of them is over its limit")
     func full() throws {
         var mailboxes = LoopMailboxes(loops: 2)
-        for sequence: UInt64 in 1...64 { _ = mailboxes.post(try records(sequence...sequence, payload: 1 << 20)) }
+        for sequence: UInt64 in 1...64 { _ = mailboxes.append(try records(sequence...sequence, payload: 1 << 20)) }
         #expect(mailboxes.isFull)
-        _ = mailboxes.take(0)
+        _ = mailboxes.drain(0)
         #expect(mailboxes.isFull)
-        _ = mailboxes.take(1, atMost: 1)
+        _ = mailboxes.drain(1, atMost: 1)
         #expect(!mailboxes.isFull)
     }
 }

@@ -285,10 +285,10 @@ private final class LoneLedger: Ledger {
         self.mail = mail
     }
 
-    func take(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) {
-        guard let mail, mail.flowsOn() else { return (take(), false) }
+    func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) {
+        guard let mail, mail.flowsOn() else { return (drainMailbox(), false) }
         for _ in 0..<count { _ = append(.member(MemberRecord(node: NodeID(rawValue: 2), name: "other"))) }
-        return (take(), true)
+        return (drainMailbox(), true)
     }
 
     private func append(_ body: Record.Body, _ transition: TopicTransition? = nil) -> Record {
@@ -336,7 +336,7 @@ private final class LoneLedger: Ledger {
 
     func destroyTopic(_ name: TopicName) -> Result<TopicWrite, Refusal> { .failure(.notSupported("not here")) }
 
-    func take() -> [Sequenced] {
+    func drainMailbox() -> [Sequenced] {
         defer { mailbox = [] }
         return mailbox
     }
@@ -345,6 +345,6 @@ private final class LoneLedger: Ledger {
         let heads = topics.map { topic in
             offsets[topic].map { Cursor([Partition(origin: origin, generation: 1): $0]) } ?? Cursor()
         }
-        return (heads, sequence, take())
+        return (heads, sequence, drainMailbox())
     }
 }

@@ -12,19 +12,19 @@ struct LinkSessionsTests {
         var atAlice = sessions(alice)
         var atBob = sessions(bob)
         let first = atAlice.hello(to: bob.node, firstCounter: 1)
-        #expect(atBob.receive(first) == .init(answer: true))
+        #expect(atBob.apply(first) == .init(answer: true))
         #expect(atBob[alice.node] == nil)
         let second = atBob.answer(to: first, firstCounter: 1)
-        #expect(atAlice.receive(second) == .init(opened: true, answer: true))
+        #expect(atAlice.apply(second) == .init(opened: true, answer: true))
         let third = atAlice.answer(to: second, firstCounter: 1)
         #expect(third.hasSession)
-        #expect(atBob.receive(third) == .init(opened: true))
+        #expect(atBob.apply(third) == .init(opened: true))
         #expect(atAlice[bob.node]?.boot == bob.boot)
         #expect(atBob[alice.node]?.boot == alice.boot)
-        #expect(atBob.receive(third) == .init(confirmed: true), "the same hello again needs no answer")
+        #expect(atBob.apply(third) == .init(confirmed: true), "the same hello again needs no answer")
         let greeting = atAlice.hello(to: nil, firstCounter: 1)
-        #expect(atBob.receive(greeting) == .init(answer: true), "a first hello has no echo of our process")
-        #expect(atAlice.receive(atBob.answer(to: greeting, firstCounter: 1)) == .init(confirmed: true))
+        #expect(atBob.apply(greeting) == .init(answer: true), "a first hello has no echo of our process")
+        #expect(atAlice.apply(atBob.answer(to: greeting, firstCounter: 1)) == .init(confirmed: true))
     }
 
     @Test("replace the session of an earlier run, whose replayed hellos have no effect")
@@ -37,13 +37,13 @@ struct LinkSessionsTests {
         let later = open(&atRestarted, restarted, &atBob, bob)
         #expect(atBob[alice.node]?.boot == restarted.boot)
         for hello in recorded {
-            let outcome = atBob.receive(hello)
+            let outcome = atBob.apply(hello)
             #expect(!outcome.opened && outcome.ended == nil)
             #expect(outcome.dropped == (hello.echo == nil ? nil : .staleEcho))
         }
         #expect(atBob[alice.node]?.boot == restarted.boot)
         atBob.forget(alice.node)
-        for hello in recorded + later { #expect(!atBob.receive(hello).opened) }
+        for hello in recorded + later { #expect(!atBob.apply(hello).opened) }
         #expect(atBob.count == 0)
     }
 
@@ -56,30 +56,30 @@ struct LinkSessionsTests {
         #expect(atBob.forget(alice.node) == nil)
         // Alice still has her session, and sends a hello with an outdated echo.
         let stale = atAlice.hello(to: bob.node, firstCounter: 9)
-        #expect(atBob.receive(stale) == .init(answer: true, dropped: .staleEcho))
+        #expect(atBob.apply(stale) == .init(answer: true, dropped: .staleEcho))
         let answer = atBob.answer(to: stale, firstCounter: 1)
-        #expect(atAlice.receive(answer).answer)
-        #expect(atBob.receive(atAlice.answer(to: answer, firstCounter: 9)).opened)
+        #expect(atAlice.apply(answer).answer)
+        #expect(atBob.apply(atAlice.answer(to: answer, firstCounter: 9)).opened)
     }
 
     @Test("refuse our own hello, a copied id, another wire version, and a higher message limit")
     func refusals() {
         var atBob = sessions(bob)
         var hello = atBob.hello(to: nil, firstCounter: 1)
-        #expect(atBob.receive(hello) == .init(dropped: .reflected))
+        #expect(atBob.apply(hello) == .init(dropped: .reflected))
         hello.sender = LinkEnd(node: bob.node, boot: alice.boot)
-        #expect(atBob.receive(hello) == .init(dropped: .duplicateIdentity))
+        #expect(atBob.apply(hello) == .init(dropped: .duplicateIdentity))
         hello.sender = alice.end
         let next = WireVersions.spoken.highest + 1
         for foreign in [WireVersions(1...1), WireVersions(next...next + 2)] {
             hello.versions = foreign
-            #expect(atBob.receive(hello) == .init(dropped: .unknownVersion))
+            #expect(atBob.apply(hello) == .init(dropped: .unknownVersion))
         }
         hello.versions = .spoken
         hello.messageLimit = 2 * 1024 * 1024
-        #expect(atBob.receive(hello) == .init(dropped: .limitMismatch))
+        #expect(atBob.apply(hello) == .init(dropped: .limitMismatch))
         hello.messageLimit = .max
-        #expect(atBob.receive(hello) == .init(dropped: .limitMismatch))
+        #expect(atBob.apply(hello) == .init(dropped: .limitMismatch))
     }
 
     @Test("open only between builds with a common version")
@@ -110,7 +110,7 @@ struct LinkSessionsTests {
         var there = sessions(runs[2])
         _ = open(&there, runs[2], &atBob, bob)
         #expect(atBob[runs[0].end] != nil && atBob[runs[1].end] == nil && atBob[runs[2].end] != nil)
-        for hello in recorded where hello.sender == runs[1].end { #expect(!atBob.receive(hello).opened) }
+        for hello in recorded where hello.sender == runs[1].end { #expect(!atBob.apply(hello).opened) }
         // A copy of this node can open a session too, so that membership can decide which of the two must stop.
         let copy = LinkSample.identity(2, boot: 999)
         var atCopy = LinkSessions(identity: copy, bound: 8, frameLimit: 2 * 1024 * 1024, runsPerNode: 2)
@@ -150,7 +150,7 @@ struct LinkSessionsTests {
                 let fate = losing ? Int.random(in: 0..<4, using: &random) : 0
                 let (to, hello) = fate == 1 ? wire[choice] : wire.remove(at: choice)
                 if fate == 2 { continue }
-                if tables[to].receive(hello).answer {
+                if tables[to].apply(hello).answer {
                     wire.append((1 - to, tables[to].answer(to: hello, firstCounter: 1)))
                 }
             }
@@ -176,9 +176,9 @@ struct LinkSessionsTests {
         _ near: inout LinkSessions, _ nearby: LinkIdentity, _ far: inout LinkSessions, _ faraway: LinkIdentity
     ) -> [LinkHello] {
         var sent = [near.hello(to: faraway.node, firstCounter: 1)]
-        while let hello = sent.last, far.receive(hello).answer {
+        while let hello = sent.last, far.apply(hello).answer {
             let answer = far.answer(to: hello, firstCounter: 1)
-            guard near.receive(answer).answer else { break }
+            guard near.apply(answer).answer else { break }
             sent.append(near.answer(to: answer, firstCounter: 1))
         }
         return sent

@@ -58,13 +58,13 @@ struct SharedLedgerTests {
             case .success: published += 1
             case .failure(let refused): refusal = refused
             }
-            _ = fast.take()
+            _ = fast.drainMailbox()
         }
         #expect(published == 64)
         let sentence = "too many messages wait to be delivered on this node: try again soon"
         #expect(try #require(refusal).sentence.contains(sentence))
         #expect(shared.trouble == sentence)
-        #expect(slow.take(atMost: 512).batch.count == published + 1)
+        #expect(slow.drainMailbox(atMost: 512).batch.count == published + 1)
         #expect(throws: Never.self) { try fast.publish([draft])[0].get() }
     }
 }

@@ -44,10 +44,10 @@ final class LoopLedger: Ledger {
         write(name) { sequencer, wall, batch in sequencer.destroy(name, at: wall, into: &batch) }
     }
 
-    func take() -> [Sequenced] { ledger.mailboxes.take(loop) }
+    func drainMailbox() -> [Sequenced] { ledger.mailboxes.drain(loop) }
 
     func heads(of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced]) {
-        (topics.map { ledger.sequencer.heads(of: $0) }, ledger.sequencer.sequence, ledger.mailboxes.take(loop))
+        (topics.map { ledger.sequencer.heads(of: $0) }, ledger.sequencer.sequence, ledger.mailboxes.drain(loop))
     }
 
     private func write(

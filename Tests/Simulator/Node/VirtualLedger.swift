@@ -65,7 +65,7 @@ final class VirtualLedger: ReplicaLedger {
     func sequence<Result>(_ body: (inout Sequencer, WallTime, inout [Sequenced]) -> Result) -> Result {
         var batch: [Sequenced] = []
         let result = body(&sequencer, wall, &batch)
-        if !batch.isEmpty { onBatch(batch, mailboxes.post(batch)) }
+        if !batch.isEmpty { onBatch(batch, mailboxes.append(batch)) }
         return result
     }
 }

@@ -92,7 +92,7 @@ final class VirtualLoop {
     }
 
     func receive(_ requests: [Request], from connection: ConnectionID) {
-        shard.receive(requests.map { (connection, $0) }, at: now, into: &effects)
+        shard.execute(requests.map { (connection, $0) }, at: now, into: &effects)
         deliver()
     }
 
@@ -127,13 +127,13 @@ final class VirtualLoop {
         afterEffects { $0.shard.presenceChanged(events, at: $0.now, into: &$0.effects) }
     }
 
-    func start() { afterEffects { $0.shard.begin(at: $0.now, into: &$0.effects) } }
+    func start() { afterEffects { $0.shard.startQueueGroups(at: $0.now, into: &$0.effects) } }
 
     func peersChanged(_ peers: LivingPeers) {
         afterEffects { $0.shard.peersChanged(peers, at: $0.now, into: &$0.effects) }
     }
 
-    func receive(_ peerMessage: PeerMessage) { afterEffects { $0.shard.receive(peerMessage, at: $0.now, into: &$0.effects) } }
+    func receive(_ peerMessage: PeerMessage) { afterEffects { $0.shard.route(peerMessage, at: $0.now, into: &$0.effects) } }
 
     func lost(_ peerMessage: PeerMessage) { afterEffects { $0.shard.lost(peerMessage, at: $0.now, into: &$0.effects) } }
 
@@ -149,7 +149,7 @@ final class VirtualLoop {
     }
 
     private func deliver() {
-        var mail = ledger.take()
+        var mail = ledger.drainMailbox()
         if process.node.settings.flaw == .losesMail, !mail.isEmpty, world.randomChance(0.02) {
             mail.removeFirst()
         }

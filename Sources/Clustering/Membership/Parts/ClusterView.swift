@@ -120,7 +120,7 @@ package struct ClusterView: Sendable {
             guard let record = member(candidate), writer.append(update(of: record)) else { break }
             queue.recordTransmission(of: candidate, limit: limit)
         }
-        return writer.finish()
+        return writer.encoded()
     }
 
     /// Encodes the whole member list, in as many packets as needed. Each packet starts with this node's own record.
@@ -131,12 +131,12 @@ package struct ClusterView: Sendable {
         var writer = GossipPacketWriter(from: sender, .sync(wantsReply: wantsReply))
         _ = writer.append(MemberUpdate(member: local))
         for member in others.members where !writer.append(update(of: member)) {
-            packets.append(writer.finish())
+            packets.append(writer.encoded())
             writer = GossipPacketWriter(from: sender, .sync(wantsReply: false))
             _ = writer.append(MemberUpdate(member: local))
             _ = writer.append(update(of: member))
         }
-        return packets + [writer.finish()]
+        return packets + [writer.encoded()]
     }
 
     private var sender: GossipPacket.Sender {

@@ -74,7 +74,7 @@ package struct PeerReads {
     // MARK: Results
 
     /// Converts the content of a ring buffer to items for the peer. Returns nil if the peer no longer needs it.
-    package mutating func receive(_ chunk: RingChunk) -> [LaneItem]? {
+    package mutating func makeItems(_ chunk: RingChunk) -> [LaneItem]? {
         guard let fetch, fetch.isReading, fetch.place == chunk.place else { return nil }
         self.fetch = nil
         let items: [LaneItem] = chunk.items.map { item in
@@ -88,7 +88,7 @@ package struct PeerReads {
 
     /// Converts a part of an origin's journals to items for the peer. Returns nil if the peer does not pull this
     /// origin.
-    package mutating func receive(_ chunk: JournalChunk, of origin: Origin) -> [LaneItem]? {
+    package mutating func makeItems(_ chunk: JournalChunk, of origin: Origin) -> [LaneItem]? {
         guard pulls.first?.origin == origin else { return nil }
         let items = chunk.items(beyond: &pulls[0].after)
         pulls[0].next = chunk.next

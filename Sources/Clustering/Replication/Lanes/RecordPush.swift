@@ -164,7 +164,7 @@ package struct RecordPush {
     /// - Parameters:
     ///   - snapshot: returns the registry, which is sent first if the log no longer has all of its records.
     ///   - pause: how long to wait before damaged records are read again.
-    package mutating func receive(
+    package mutating func prepare(
         _ chunk: JournalChunk, snapshot: () -> [LaneItem], tail: RecordTail, pause: Duration, at now: MonotonicTime
     ) -> Bool {
         guard !isStale(), case .log(_, true) = source else { return false }

@@ -18,7 +18,7 @@ package struct RecordPulls {
     package func isPulling(_ origin: Origin) -> Bool { pulls[origin] != nil }
 
     /// Starts to pull an origin's records from a peer.
-    package mutating func begin(_ origin: Origin, from holder: NodeID, at now: MonotonicTime) {
+    package mutating func startPull(_ origin: Origin, from holder: NodeID, at now: MonotonicTime) {
         pulls[origin] = Pull(holder: holder, lastRecord: now)
     }
 

@@ -30,7 +30,7 @@ package struct RepairRequests {
     /// Keeps a record for the log if it was missing.
     ///
     /// - Returns: whether it was missing.
-    package mutating func receive(_ record: Record, from peer: NodeID, at now: MonotonicTime) -> Bool {
+    package mutating func keepIfMissing(_ record: Record, from peer: NodeID, at now: MonotonicTime) -> Bool {
         var isMissing = false
         for index in requests.indices where requests[index].run.holds(record) {
             if requests[index].recovered(record.position) { isMissing = true }
@@ -70,7 +70,7 @@ package struct RepairRequests {
     ///   - holders: all other nodes that may have records; nil if this node does not know which nodes to ask.
     ///   - reachable: the holders that can answer now.
     ///   - timeout: how long a request waits for unreachable holders before it is reported as unavailable.
-    package mutating func settle(
+    package mutating func removeCompleted(
         holders: [NodeID]?, reachable: [NodeID], timeout: Duration, at now: MonotonicTime
     ) -> [(run: AbsentRun, outcome: RepairOutcome)] {
         var outcomes: [(run: AbsentRun, outcome: RepairOutcome)] = []

@@ -13,7 +13,7 @@ package struct CompactionProgress: Sendable {
 
     package mutating func start() { isRunning = true }
 
-    package mutating func finish() { isRunning = false }
+    package mutating func markIdle() { isRunning = false }
 
     /// Registers a checkpoint that is written and synced, unless a newer one is known.
     package mutating func adopt(checkpoint name: String, through sequence: UInt64) {

@@ -111,7 +111,7 @@ struct SegmentRewriting: Sendable {
             }
             (position, length) = (step.next, max(step.length, Log.scrubStep))
         }
-        let (name, bytes) = (Self.draftName(of: segment), draft.finish())
+        let (name, bytes) = (Self.draftName(of: segment), draft.encoded())
         do { try storage.create(name) } catch StorageError.exists { try storage.truncate(name, to: 0) }
         do {
             try storage.append(bytes, to: name)

@@ -38,7 +38,7 @@ extension Log {
 
     /// Completes a compaction: deletes dead segments and replaces the rewritten one.
     package mutating func completeCompaction(_ outcome: CompactionOutcome) throws(StorageError) -> CompactionSummary {
-        compaction.finish()
+        compaction.markIdle()
         let ticket = outcome.ticket
         if outcome.hasCheckpoint, let (sync, name, _) = ticket.checkpoint {
             markDurable(sync)

@@ -43,7 +43,7 @@ struct BatchWriter {
     }
 
     /// Completes the header and returns the encoded batch.
-    consuming func finish(durable: LogLocation) -> [UInt8] {
+    consuming func encoded(durable: LogLocation) -> [UInt8] {
         var header: [UInt8] = []
         header.append(integer: SegmentFormat.batchMagic)
         header.append(integer: UInt32(bytes.count - SegmentFormat.batchHeaderSize))

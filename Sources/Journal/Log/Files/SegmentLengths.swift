@@ -30,7 +30,7 @@ struct SegmentLengths: Equatable, Sendable {
             let firstSequence = try reader.u64()
             found.lengths[firstSequence] = try reader.count(upTo: 1 << 30)
         }
-        try reader.finish()
+        try reader.requireEnd()
         return found
     }
 }

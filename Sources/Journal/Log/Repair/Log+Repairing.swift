@@ -130,7 +130,7 @@ extension Log {
         }
         insert(before: .max)
         pass(to: max(last + 1, firstSequence(after: number)))
-        let file = draft.finish()
+        let file = draft.encoded()
         try writeLengths(with: draft.segment)
         try SealedFile.replace(segment.name, with: file, in: storage)
         indexRewritten(draft, placed)

@@ -45,7 +45,7 @@ struct SegmentDraft {
     }
 
     /// Completes the header and returns the whole file.
-    mutating func finish() -> [UInt8] {
+    mutating func encoded() -> [UInt8] {
         flush()
         segment.size = file.count
         for (index, byte) in SegmentFormat.header(ofLength: file.count).enumerated() { file[index] = byte }
@@ -69,7 +69,7 @@ struct SegmentDraft {
                     partition: record.partition(of: message), sequence: frame.sequence,
                     position: base + frame.position, size: frame.size))
         }
-        file += writer.finish(durable: durable)
+        file += writer.encoded(durable: durable)
         writer = BatchWriter()
         kept = []
     }

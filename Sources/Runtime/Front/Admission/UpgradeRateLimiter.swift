@@ -21,7 +21,7 @@ package struct UpgradeRateLimiter: Sendable {
 
     /// Returns nil if the upgrade is allowed, otherwise the delay after which the client may retry.
     package mutating func admit(at now: MonotonicTime, random: inout some RandomNumberGenerator) -> Duration? {
-        if bucket.take(at: now) { return nil }
+        if bucket.tryAcquire(at: now) { return nil }
         promised = max(promised, now) + interval
         if promised - now > Self.longestDelay {
             // More clients wait than the rate allows within the longest delay, so spread them evenly over it.

@@ -19,9 +19,9 @@ package struct Hub {
         /// The wire forms that members of the list use.
         package var formsInUse: some Sequence<WireForm.Index> { counts.lazy.map(\.form) }
 
-        package func contains(_ connection: ConnectionID) -> Bool { place(of: connection) != nil }
+        package func contains(_ connection: ConnectionID) -> Bool { position(of: connection) != nil }
 
-        fileprivate func place(of connection: ConnectionID) -> Int? {
+        fileprivate func position(of connection: ConnectionID) -> Int? {
             guard let place = places[connection.index], connections[Int(place)] == connection else { return nil }
             return Int(place)
         }
@@ -54,7 +54,7 @@ package struct Hub {
     /// Removes a connection by moving the last one to its position. Has no effect if it is not on the list.
     package mutating func leave(_ list: ListID, _ connection: ConnectionID) {
         let index = Int(list.index)
-        guard index < lists.count, let place = lists[index]?.place(of: connection) else { return }
+        guard index < lists.count, let place = lists[index]?.position(of: connection) else { return }
         lists[index]!.places[connection.index] = nil
         lists[index]!.count(lists[index]!.forms[place], -1)
         let last = lists[index]!.connections.removeLast()

@@ -89,7 +89,7 @@ final class BusLane {
     }
 
     /// Whether the rate limit allows the answer to another hello.
-    func canAnswer(at now: MonotonicTime) -> Bool { answers.take(at: now) }
+    func canAnswer(at now: MonotonicTime) -> Bool { answers.tryAcquire(at: now) }
 
     /// Schedules the next hello, with exponential backoff.
     func scheduleNextHello(from now: MonotonicTime, settings: BusSettings) {

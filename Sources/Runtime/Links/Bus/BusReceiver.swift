@@ -79,7 +79,7 @@ final class BusReceiver {
         case .failure(let reason): counters.drop(reason)
         case .success(let hello):
             port.markAuthenticated(connection, hello.sender.node, inSession: false)
-            let outcome = bus.state.withLock { $0.receive(hello) }
+            let outcome = bus.state.withLock { $0.apply(hello) }
             bus.wakeup.wake()
             if let reason = outcome.dropped { counters.drop(reason) }
             guard outcome.opened else { return }

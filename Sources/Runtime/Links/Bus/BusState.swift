@@ -78,10 +78,10 @@ struct BusState {
     }
 
     /// Processes a verified hello and creates the resulting commands for the send thread.
-    mutating func receive(_ hello: LinkHello) -> LinkSessions.Outcome {
+    mutating func apply(_ hello: LinkHello) -> LinkSessions.Outcome {
         if let reason = sessions.refusal(of: hello) { return LinkSessions.Outcome(dropped: reason) }
         guard queues[hello.sender.node] != nil else { return LinkSessions.Outcome(dropped: .stranger) }
-        let outcome = sessions.receive(hello)
+        let outcome = sessions.apply(hello)
         if let peer = outcome.ended { ended.append(peer) }
         // The order matters: the answer contains the first counter of the new session.
         if outcome.opened { commands.append(.opened(hello.sender)) }

@@ -142,7 +142,7 @@ final class GossipLoop {
         switch helloOpener.open(bytes, header: header) {
         case .failure(let reason): refuse(reason, from: source, at: now)
         case .success(let hello):
-            let outcome = sessions.receive(hello)
+            let outcome = sessions.apply(hello)
             if let reason = outcome.dropped { refuse(reason, from: source, at: now) }
             if let peer = outcome.ended { closeSession(peer) }
             if outcome.opened { openSession(hello, from: source) }
@@ -160,7 +160,7 @@ final class GossipLoop {
     }
 
     private func answer(_ hello: LinkHello, to source: GossipAddress, at now: MonotonicTime) {
-        guard budget.take(at: now) else { return counters.drop(.answerLimited) }
+        guard budget.tryAcquire(at: now) else { return counters.drop(.answerLimited) }
         let first = peers[hello.sender.boot]?.sealer.nextCounter ?? freshCounter
         send(sessions.answer(to: hello, firstCounter: first), to: source)
     }
@@ -200,7 +200,7 @@ final class GossipLoop {
     /// waits for this event. A replayed hello can cause it too, so the rate limit for answers applies.
     private func reportAgain(_ hello: LinkHello, at now: MonotonicTime) {
         guard let peer = peers[hello.sender.boot] else { return }
-        guard budget.take(at: now) else { return counters.drop(.answerLimited) }
+        guard budget.tryAcquire(at: now) else { return counters.drop(.answerLimited) }
         events.append(.met(hello.sender.node, boot: hello.sender.boot, at: peer.hostPort))
     }
 

@@ -104,7 +104,7 @@ package struct LinkSessions: Sendable {
     }
 
     /// Processes a verified hello.
-    package mutating func receive(_ hello: LinkHello) -> Outcome {
+    package mutating func apply(_ hello: LinkHello) -> Outcome {
         let (node, boot) = (hello.sender.node, hello.sender.boot)
         if let reason = refusal(of: hello) { return Outcome(dropped: reason) }
         let echoesBoot = hello.echo?.boot == identity.boot
