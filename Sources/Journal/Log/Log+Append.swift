@@ -177,6 +177,9 @@ extension Log {
 
     /// Drops the oldest message from a memory topic's ring buffer.
     mutating func dropFromRing(_ key: TopicGeneration) {
+        if registry.topic(key.name)?.durability == .disk {
+            return ringUsage.subtract(topics[key]?.dropFromRingKeepingDisk() ?? 0)
+        }
         var dropped: [Entry] = []
         if let cost = topics[key]?.dropFromRing(into: &dropped) { ringUsage.subtract(cost) }
         for entry in dropped { markDead(entry) }

@@ -191,4 +191,36 @@ struct RetentionTests {
         #expect(try log.follow(two).sequences == [8, 9, 10])
         #expect(try log.follow(one).sequences == [6, 7])
     }
+
+    @Test("keeps the messages of a topic that began in memory when it rewrites their segment")
+    mutating func rewritingAfterMemory() throws {
+        var settings = LogSettings.small
+        settings.segmentBytes = 20_000
+        var log = try Log.open(storage, settings: settings).log
+        let other = TopicName.topic("other")
+        try log.store([author.creation(other, durability: .memory, time: 2)])
+        try log.store([author.message(topic: other, isOfMemory: true)])
+        // Another node has created the topic earlier, on disk.
+        try log.store([author.creation(other, origin: .second), author.creation(retention: Retention(messages: 1))])
+        for index in 0..<150 {
+            try log.store([author.message(), author.message(.second, topic: index % 20 == 0 ? other : .news)])
+        }
+        let onDisk = Array(try log.follow(other).sequences.dropFirst())
+        #expect(try log.compact(at: .at(2_000)).rewritten == 1)
+        log = try Log.open(storage, settings: settings).log
+        #expect(try log.follow(other).sequences == onDisk && onDisk.count == 8)
+    }
+
+    @Test("keeps the disk messages of a topic that began in memory when other topics need the memory")
+    mutating func evictingAfterMemory() throws {
+        var settings = LogSettings.small
+        settings.ringsBytes = 2_000
+        var log = try Log.open(storage, settings: settings).log
+        let other = TopicName.topic("other")
+        try log.store([author.creation(durability: .memory, time: 2), author.creation(other, durability: .memory)])
+        let onDisk = author.message(.third)
+        try log.store([onDisk, author.message(isOfMemory: true), author.creation(origin: .second)])
+        for _ in 0..<20 { try log.store([author.message(topic: other, isOfMemory: true)]) }
+        #expect(try log.follow().sequences == [onDisk.sequence])
+    }
 }

@@ -97,7 +97,7 @@ extension Log {
     private func liveSequences(in number: UInt32) -> [UInt64] {
         let segment = segments[number]
         var live: [UInt64] = []
-        for topic in topics.values where topic.ring == nil {
+        for topic in topics.values {
             for partition in topic.partitions {
                 var index = partition.firstIndex { $0.sequence >= segment.firstSequence }
                 while index < partition.count, partition[index].sequence <= segment.lastSequence {

@@ -83,6 +83,16 @@ struct MessageIndex: Sendable {
         return ring!.removeFirst().cost
     }
 
+    /// Drops only the oldest message in the ring, for a topic that has become a disk topic. Returns the freed bytes.
+    mutating func dropFromRingKeepingDisk() -> Int {
+        guard ring?.oldest != nil, let (sequence, cost) = ring?.removeFirst() else { return 0 }
+        for number in partitions.indices {
+            guard let index = partitions[number].index(of: sequence) else { continue }
+            for entry in partitions[number].remove(at: [index]) { forget(entry) }
+        }
+        return cost
+    }
+
     /// Adds an appended message. Returns false if it is already in the index.
     mutating func append(
         _ message: Message, of record: Record, sequence: UInt64, segment: UInt32, position: Int, size: Int,
