@@ -108,7 +108,7 @@ let package = Package(
                 .embedInCode("HTTP/Pages/console/rows.js"), .embedInCode("HTTP/Pages/console/schedules.js"),
                 .embedInCode("HTTP/Pages/console/settings.js"), .embedInCode("HTTP/Pages/console/sql.js"),
                 .embedInCode("HTTP/Pages/console/topic.js"), .embedInCode("HTTP/Pages/console/topics.js"),
-                .embedInCode("HTTP/Pages/console/trace.js"),
+                .embedInCode("HTTP/Pages/console/trace.js"), .embedInCode("HTTP/Pages/console/users.js"),
             ]
         ),
         .executableTarget(

@@ -366,6 +366,8 @@ class Inputs:
         operation, query, headers, body = operations[method], [], {}, b""
         for parameter in operations.get("parameters", []) + operation.get("parameters", []):
             name, place = parameter["name"], parameter["in"]
+            if (path, name) == ("/api/v1/cluster/drain", "force"):
+                continue  # a forced drain would disconnect the well-behaved clients
             value = self.attributes.get({"table": "topic"}.get(name, name), self.text)()
             value = quoted(value if isinstance(value, str) else written(value))
             if place == "path":

@@ -19,7 +19,7 @@ from wire import Wire
 pytestmark = needs_chromium
 
 HOSTILE = "<img src=x onerror=alert(1)>\"'&lt;b&gt;"
-SECTIONS = ["", "topics", "sql", "connections", "trace", "groups", "schedules", "cluster", "audit"]
+SECTIONS = ["", "topics", "sql", "connections", "trace", "groups", "schedules", "users", "cluster", "audit"]
 
 # JavaScript that finds the visible elements. The last match is the one in front.
 VISIBLE = "((selector) => [...document.querySelectorAll(selector)].filter((each) => each.checkVisibility()))"
@@ -508,6 +508,53 @@ def test_a_dead_member_is_shown_and_can_be_forgotten(fresh_three, browser):
     console.press("Forget the node")
     console.see("node-3 is forgotten.")
     fresh_three.await_members(2)
+
+
+def test_nodes_are_drained_and_undrained_with_the_keyboard(fresh_three, connect_client, browser):
+    def activate(label):
+        button = f"""document.querySelector('[aria-label="{label}"]')"""
+        browser.until(button)
+        browser.run(f"{button}.focus()")
+        browser.key("Enter")
+
+    console = Console(browser, fresh_three[0])
+    for node in fresh_three.nodes[:2]:
+        client = connect_client(node)
+        console.go("cluster")
+        activate(f"Drain {node.name}")
+        console.see("/readyz fails")
+        browser.key("Tab")
+        browser.key("Enter")
+        assert client.expect_close() == 1012
+        console = Console(browser, fresh_three[0])  # a new page can connect to the drained node
+        console.see(f"{node.name} is drained and accepts no clients.")
+        assert "accepts no messages" not in browser.text()
+        console.press("Undrain it")
+        activate(f"Undrain {node.name}")
+        console.see("accepts clients again")
+        assert node.get("/readyz") == "ready\n"
+    assert browser.trouble == []
+
+
+def test_users_and_roles_are_shown(login_node, browser):
+    console = Console(browser, login_node, login_node.token)
+    console.go("users")
+    console.see("read, write, create, manage on #")
+    assert ["ann", "user", "–"] in console.cells()
+    console.see("roost user add")
+    console.write("prefix", "bob")
+    console.press("Find")
+    console.see("No user's name begins with this text.")
+
+
+def test_a_topic_shows_its_subscribers_by_node(three, connect_client, browser, topic):
+    connect_client(three[0]).create(topic)
+    three.await_equal_vectors()
+    connect_client(three[1]).subscribe(topic)
+    console = Console(browser, three[0])
+    console.topic(topic, "history")
+    console.see("1 on node-2")
+    console.see("0 on node-3")
 
 
 def test_a_backup_can_be_restored(console, node, connect_client, browser, tmp_path):

@@ -19,6 +19,9 @@ package struct PersonalFilter: Equatable, Sendable {
         isForSystem = levels[0] != "+" && levels[0] != Self.placeholder
     }
 
+    /// The filter as the configuration has it.
+    package var text: String { levels.joined(separator: "/") }
+
     /// Whether the filter matches a topic's name for this user. The user's name must equal one whole level, so a user
     /// called `ann/#` does not get more topics.
     func matches(_ name: TopicName, for principal: Principal) -> Bool {

@@ -18,6 +18,8 @@ package struct AuditedAction: Equatable, Sendable {
         case deleteTopic = "delete-topic"
         case trace = "trace"
         case disconnect = "disconnect"
+        case drainNode = "drain-node"
+        case undrainNode = "undrain-node"
         case leaveCluster = "leave-cluster"
         case forgetMember = "forget-member"
         case purgeTopics = "purge-topics"

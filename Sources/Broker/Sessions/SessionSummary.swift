@@ -52,4 +52,7 @@ extension Shard {
 
     /// Why a principal may not see the node's metrics and connections; nil if it may.
     package func refusalOfMonitoring(to principal: Principal) -> Refusal? { access.monitoringRefusal(for: principal) }
+
+    /// The roles that are in effect, by name.
+    package var roles: [String: [Grant]] { access.roles }
 }

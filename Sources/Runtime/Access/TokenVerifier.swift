@@ -12,7 +12,7 @@ package struct TokenVerifier: Sendable {
 
     private let keys: [TokenKey]
     /// The role of tokens without the claim `roles`.
-    private let defaultRole: String
+    let defaultRole: String
 
     package init(keys: [TokenKey], defaultRole: String = TokenVerifier.defaultRole) {
         self.keys = keys

@@ -150,7 +150,7 @@ package struct NodeConfiguration: Sendable {
         trustedProxies = try reader.blocks(.trustedProxies) ?? []
         loginLifetime = .seconds(3_600 * (try reader.number(.loginHours, in: 1...8_760) ?? 12))
         loops = try reader.number(.loops, in: 1...1_024) ?? cores
-        drainWindow = .seconds(try reader.number(.drainSeconds, in: 0...3_600) ?? 5)
+        drainWindow = .seconds(try reader.number(.drainSeconds, in: FrontSettings.drainSeconds) ?? 5)
         scrubBytesPerSecond = try reader.number(.scrubBytesPerSecond, in: 0...1 << 32) ?? 4 << 20
         scrubInterval = .seconds(try reader.number(.scrubIntervalSeconds, in: 0...31_536_000) ?? 3_600)
         logLevel =

@@ -27,6 +27,8 @@ class ClientConnection: ChannelInboundHandler {
     private(set) var isCongested = false
     /// Whether the client is being moved to another node. Nothing more is read from it then.
     private(set) var isMoving = false
+    /// Whether the client is a console, which stays on a node that an operator has drained.
+    var isConsole = false
     /// Needed only to open the session.
     private var opening: ClientOpening?
     private var permit: ConnectionPermit?

@@ -53,11 +53,12 @@ package struct Front: Sendable {
         let byLoop = Dictionary(uniqueKeysWithValues: ports.map { (ObjectIdentifier($0.eventLoop), $0) })
         let inUse = InUse(authentication)
         let gate = FrontGate()
+        let drain = OperatorDrain(ports: ports)
         let serving = HTTPServing(
             rest: RESTEndpoint(
                 fronts: byLoop, settings: settings, authentication: inUse, services: services,
-                logins: LoginService(authentication: inUse, clock: settings.clock), gate: gate),
-            operations: OperationsEndpoint(fronts: ports, services: services), pages: PagesEndpoint(),
+                logins: LoginService(authentication: inUse, clock: settings.clock), gate: gate, drain: drain),
+            operations: OperationsEndpoint(fronts: ports, services: services, drain: drain), pages: PagesEndpoint(),
             settings: settings,
             authentication: inUse, gate: gate, logger: logger)
         let identity = services.identity

@@ -52,7 +52,10 @@ package final class FrontLoop {
     /// 56 random bits for this run of the loop. With a counter behind it, a session id has at most 15 bytes up to 1.6
     /// million sessions. Swift stores strings of this length without an allocation.
     private let sessionPrefix: String
-    private(set) var isDraining = false
+    /// Whether the node is stopping or leaving.
+    private var isDraining = false
+    /// The timers that move clients for an ``OperatorDrain``; nil if there is no such drain.
+    private var operatorMoves: [Scheduled<Void>]?
     /// Whether the loop is closing all connections. New ones are closed at once.
     private(set) var isStopping = false
 
@@ -83,7 +86,8 @@ package final class FrontLoop {
         compressor = FrameCompressor(threshold: settings.compressionThreshold)
         ledger = start.ledger
         shard = Shard(
-            settings: shardSettings, access: access, ledger: ledger, place: start.place, topics: start.topics, heads: start.heads,
+            settings: shardSettings, access: access, ledger: ledger, place: start.place, topics: start.topics,
+            heads: start.heads,
             deliveredThrough: start.deliveredThrough)
         sessionPrefix = base64URLEncode((0..<7).map { _ in UInt8.random(in: 0...255) }) + "."
     }
@@ -103,6 +107,7 @@ package final class FrontLoop {
         shard.load(of: connection, branches: branches)
     }
 
+    var roles: [String: [Grant]] { shard.roles }
     var shardCounters: ShardCounters { shard.counters }
     var subscriptionCount: Int { shard.subscriptionCount }
     var connectionCount: Int {
@@ -381,22 +386,49 @@ package final class FrontLoop {
     /// ``ClientConnection/move(retryAfter:nodes:)``.
     func drain(within window: Duration, nodes: [String]) {
         isDraining = true
+        _ = scheduleMoves(within: window, nodes: nodes) { _ in true }
+    }
+
+    /// Undoes ``drain(within:nodes:)``. An operator's drain remains in effect.
+    func reopen() { isDraining = false }
+
+    /// Like ``drain(within:nodes:)``, but consoles stay, and the moves can be cancelled.
+    func startOperatorDrain(within window: Duration, nodes: [String]) {
+        cancelOperatorDrain()
+        operatorMoves = scheduleMoves(within: window, nodes: nodes) { !$0.isConsole }
+    }
+
+    /// Ends an operator's drain. Clients that have not moved yet stay.
+    func cancelOperatorDrain() {
+        for move in operatorMoves ?? [] { move.cancel() }
+        operatorMoves = nil
+    }
+
+    /// The refusal for a new client during a drain; nil if the client may connect.
+    func drainRefusal(isConsole: Bool) -> Refusal? {
+        if isDraining { return .draining }
+        return operatorMoves == nil || isConsole ? nil : .unavailable("\(OperatorDrain.reason): use another one")
+    }
+
+    private func scheduleMoves(
+        within window: Duration, nodes: [String], where isMoved: (ClientConnection) -> Bool
+    ) -> [Scheduled<Void>] {
         let spread = min(window, Self.moveSpread).milliseconds
-        for case .client(let connection)? in owners {
+        var timers: [Scheduled<Void>] = []
+        for case .client(let connection)? in owners where isMoved(connection) {
             let pause = Duration.milliseconds(Int64.random(in: 0...max(0, spread)))
             let delay = Int64.random(in: 0...max(0, window.milliseconds))
             guard delay > 0 else {
                 connection.move(retryAfter: pause, nodes: nodes)
                 continue
             }
-            eventLoop.assumeIsolated().scheduleTask(in: .milliseconds(delay)) {
-                connection.move(retryAfter: pause, nodes: nodes)
-            }
+            timers.append(
+                eventLoop.assumeIsolated().scheduleTask(in: .milliseconds(delay)) {
+                    connection.move(retryAfter: pause, nodes: nodes)
+                })
         }
+        return timers
     }
-
-    /// Accepts clients again after a drain was cancelled.
-    func reopen() { isDraining = false }
 
     /// Clients that are moved at about the same time get a random reconnect delay up to this.
     private static let moveSpread: Duration = .milliseconds(500)
@@ -407,6 +439,7 @@ package final class FrontLoop {
     /// Cancels timers and closes all connections. Returns a future for each, which completes when it is closed.
     func stop() -> [EventLoopFuture<Void>] {
         (isDraining, isStopping) = (true, true)
+        cancelOperatorDrain()
         pinging?.cancel()
         wakeUp?.timer.cancel()
         wakeUp = nil

@@ -126,6 +126,9 @@ package struct FrontPort: Sendable {
         await ask { $0.refusalOfMonitoring(to: principal) } ?? .draining
     }
 
+    /// The roles that are in effect, by name.
+    func roles() async -> [String: [Grant]] { await ask { $0.roles } ?? [:] }
+
     /// Counters and current sizes of the loop.
     package func figures() async -> FrontFigures {
         await ask { loop in

@@ -64,6 +64,10 @@ package struct FrontSettings: Sendable {
     package var halfClosedLimit: Duration = .seconds(5)
     /// Timeout for idle HTTP connections. Default 60 s.
     package var idleTimeout: Duration = .seconds(60)
+    /// The time over which a drain moves the clients, unless the operator gives another. Default 5 s.
+    package var drainWindow: Duration = .seconds(5)
+    /// The allowed lengths of a drain, in seconds.
+    static let drainSeconds = 0...3_600
     /// Name of the cookie from which a browser's token is read. Default `token`.
     package var cookieName = "token"
     /// Limits of a GraphQL request.

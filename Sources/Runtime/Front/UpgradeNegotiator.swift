@@ -63,7 +63,9 @@ struct UpgradeNegotiator {
     }
 
     private func decide(_ head: RequestHead, _ endpoint: WebSocketEndpoint, closing: Bool) -> Decision {
-        if loop.isDraining { return refuse(.draining, .draining, closing: true) }
+        if let refusal = loop.drainRefusal(isConsole: head.isFromConsole) {
+            return refuse(.draining, refusal, closing: true)
+        }
         let acceptance: Handshake.Acceptance
         switch Handshake.accept(head, subprotocols: endpoint.subprotocols, compresses: loop.settings.compresses) {
         case .failure(let refusal):
@@ -101,7 +103,9 @@ struct UpgradeNegotiator {
 
     private func decide(_ head: RequestHead, _ open: DialectTable.StreamOpening, closing: Bool) -> Decision {
         let fields = crossOriginFields(head)
-        if loop.isDraining { return refuse(.draining, .draining, closing: true, fields: fields) }
+        if let refusal = loop.drainRefusal(isConsole: false) {
+            return refuse(.draining, refusal, closing: true, fields: fields)
+        }
         if head.announcesBody {
             let refusal = Refusal.invalidMessage("a request for an event stream must not have a body")
             return refuse(.request, refusal, closing: true, fields: fields)
@@ -160,14 +164,16 @@ struct UpgradeNegotiator {
         _ head: RequestHead, _ dialect: any Dialect, _ acceptance: Handshake.Acceptance, _ principal: Principal?,
         telling refusal: Refusal? = nil
     ) -> Decision {
-        let address = clientAddress(head)
+        let (address, isConsole) = (clientAddress(head), head.isFromConsole)
         return .accept { [loop, isSecure] in
             loop.counters.upgraded += 1
-            return WebSocketConnection(
+            let connection = WebSocketConnection(
                 dialect: dialect, loop: loop, deflate: acceptance.deflate,
                 opening: ClientOpening(
                     principal: principal, greeting: ByteBuffer(bytes: acceptance.response), refusal: refusal,
                     isSecure: isSecure, address: address))
+            connection.isConsole = isConsole
+            return connection
         }
     }
 
@@ -180,4 +186,9 @@ struct UpgradeNegotiator {
         let response = UpgradeRefusal.response(to: refusal, closing: closing, retryAfter: delay, fields: fields)
         return .refuse(response: response, closing: closing)
     }
+}
+
+extension RequestHead {
+    /// Whether the client says that it is a console. Any client can: a drain steers load, and is no access control.
+    fileprivate var isFromConsole: Bool { queryItem("console") == "true" }
 }

@@ -37,5 +37,6 @@ enum ConsolePages {
         ("topic.js", PackageResources.topic_js),
         ("topics.js", PackageResources.topics_js),
         ("trace.js", PackageResources.trace_js),
+        ("users.js", PackageResources.users_js),
     ]
 }

@@ -6,6 +6,7 @@ import Model
 struct OperationsEndpoint: Sendable {
     let fronts: [FrontPort]
     let services: any NodeServices
+    let drain: OperatorDrain
 
     func addRoutes(to router: Router<RoostContext>) {
         router.get("/healthz") { _, _ in
@@ -14,7 +15,7 @@ struct OperationsEndpoint: Sendable {
             return Response.content(.ok, Array("ok\n".utf8), type: "text/plain; charset=utf-8")
         }
         router.get("/readyz") { _, _ in
-            guard let reason = await services.unreadiness() else {
+            guard let reason = await services.unreadiness() ?? (drain.isActive ? OperatorDrain.reason : nil) else {
                 return Response.content(.ok, Array("ready\n".utf8), type: "text/plain; charset=utf-8")
             }
             return .content(.serviceUnavailable, Array("\(reason)\n".utf8), type: "text/plain; charset=utf-8")
@@ -33,7 +34,9 @@ struct OperationsEndpoint: Sendable {
     private func frontMetrics() async -> [Metric] {
         var sum = FrontFigures()
         for front in fronts { sum.add(await front.figures()) }
-        return sum.metrics
+        let drained = Metric(
+            "roost_drained", .gauge, help: "1 while an operator has drained the node.", drain.isActive ? 1 : 0)
+        return sum.metrics + [drained]
     }
 }
 

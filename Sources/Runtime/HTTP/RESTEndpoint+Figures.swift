@@ -5,11 +5,28 @@ import HummingbirdCore
 import JSON
 import Model
 
-/// `GET /api/v1/figures`: the activity of this node in the last hour. Requires the right to monitor.
+/// Figures of this node. They require the right to monitor.
 extension RESTEndpoint {
+    /// `GET /api/v1/subscribers?topic=…`: how many connections of this node are subscribed to a topic.
+    func countSubscribers(_ request: Request, _ context: RoostContext) async throws -> Response {
+        try await requireMonitoring(request, context)
+        guard let text = request.query("topic") else { throw Refusal.invalidMessage("\"topic\" is required") }
+        let topic = try RequestReading.topicName(text)
+        var count = 0
+        for port in fronts.values { count += await port.subscriberCount(of: topic) }
+        return .success { writer in
+            writer.beginObject()
+            writer.key("node")
+            writer.string(services.identity.name)
+            writer.key("subscribers")
+            writer.integer(Int64(count))
+            writer.endObject()
+        }
+    }
+
+    /// `GET /api/v1/figures`: the activity of this node in the last hour.
     func recentFigures(_ request: Request, _ context: RoostContext) async throws -> Response {
-        let principal = try principal(request).get()
-        if let refusal = await front(of: context).refusalOfMonitoring(to: principal) { throw refusal }
+        try await requireMonitoring(request, context)
         let (samples, now) = (services.recentFigures, settings.clock().wall)
         return .success { writer in
             writer.beginObject()

@@ -17,6 +17,7 @@ struct RESTEndpoint: Sendable {
     let services: any NodeServices
     let logins: LoginService
     let gate: FrontGate
+    let drain: OperatorDrain
 
     /// Adds the routes under `/api/v1`.
     func addRoutes(to router: Router<RoostContext>) {
@@ -69,7 +70,22 @@ struct RESTEndpoint: Sendable {
         router.get("/api/v1/figures") { request, context in
             await answer { try await recentFigures(request, context) }
         }
+        router.get("/api/v1/subscribers") { request, context in
+            await answer { try await countSubscribers(request, context) }
+        }
+        router.get("/api/v1/users") { request, context in await answer { try await listUsers(request, context) } }
+        router.get("/api/v1/roles") { request, context in await answer { try await listRoles(request, context) } }
+        addClusterRoutes(to: router)
+    }
+
+    private func addClusterRoutes(to router: Router<RoostContext>) {
         router.get("/api/v1/cluster") { request, _ in await answer { try await cluster(request) } }
+        router.post("/api/v1/cluster/drain") { request, context in
+            await answerOrDrain { try await drainNode(request, context) }
+        }
+        router.delete("/api/v1/cluster/drain") { request, context in
+            await answerOrDrain { try await undrainNode(request, context) }
+        }
         router.post("/api/v1/cluster/leave") { request, context in
             await answerOrDrain { try await leave(request, context) }
         }
@@ -281,6 +297,7 @@ struct RESTEndpoint: Sendable {
         let name = services.identity.name
         do {
             let operatorName = try await operatorName(request, context)
+            try requireThisNode(request)
             // Recorded first, because this node writes no records after it has left.
             record(AuditedAction(.leaveCluster, on: name, "began to hand over"), request, context)
             let left = try await services.leave(user: operatorName).get()
@@ -298,14 +315,11 @@ struct RESTEndpoint: Sendable {
         guard let member = String(path).removingPercentEncoding, !member.isEmpty else {
             throw Refusal.invalidMessage("the member's name is not percent-encoded UTF-8")
         }
-        let force = request.query("force")
-        guard force == nil || force == "true" || force == "false" else {
-            throw Refusal.invalidMessage("\"force\" must be true or false")
-        }
-        let action = AuditedAction(.forgetMember, on: member, force == "true" ? "forced" : "")
+        let isForced = try request.flag("force")
+        let action = AuditedAction(.forgetMember, on: member, isForced ? "forced" : "")
         let removed = try await recording(action, request, context) {
             let operatorName = try await operatorName(request, context)
-            return try await services.forget(member, isForced: force == "true", user: operatorName).get()
+            return try await services.forget(member, isForced: isForced, user: operatorName).get()
         }
         return .success { $0.removal(removed) }
     }
@@ -333,6 +347,19 @@ struct RESTEndpoint: Sendable {
             return
         }
         services.record(AuditEntry(action, by: principal.user, from: context.address))
+    }
+
+    /// Throws a refusal if the parameter `node` names another node. A load balancer may send a request to any node.
+    func requireThisNode(_ request: Request) throws(Refusal) {
+        let own = services.identity
+        guard let node = request.query("node"), node != own.name, node != own.id.description else { return }
+        throw .invalidMessage("the request is for another node, but reached \(own.name): use that node's own address")
+    }
+
+    /// Throws a refusal if the requesting user may not monitor the node.
+    func requireMonitoring(_ request: Request, _ context: RoostContext) async throws {
+        let principal = try principal(request).get()
+        if let refusal = await front(of: context).refusalOfMonitoring(to: principal) { throw refusal }
     }
 
     /// The name of the requesting user. Throws a refusal if they may not manage the cluster, that is, the topic
@@ -415,4 +442,12 @@ struct RESTEndpoint: Sendable {
 extension Request {
     /// The percent-decoded value of a query parameter.
     func query(_ name: String) -> String? { uri.queryParameters[Substring(name)].map(String.init) }
+
+    /// A query parameter that is `true` or `false`; false if it is missing.
+    func flag(_ name: String) throws(Refusal) -> Bool {
+        guard let value = Bool(query(name) ?? "false") else {
+            throw .invalidMessage("\"\(name)\" must be true or false")
+        }
+        return value
+    }
 }

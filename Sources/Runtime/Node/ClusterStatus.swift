@@ -75,3 +75,10 @@ extension ClusterSummary {
             })
     }
 }
+
+extension ClusterStatus {
+    /// The client addresses of the other members that are alive.
+    var alternativeAddresses: [String] {
+        members.filter { $0.id != identity.id && $0.state == "alive" }.compactMap { $0.listen?.description }
+    }
+}

@@ -160,6 +160,7 @@ package enum Node {
     /// Settings of the front, with the connection limit lowered to what the open file limit allows.
     private static func frontSettings(_ configuration: NodeConfiguration, _ logger: Logger) -> FrontSettings {
         var settings = FrontSettings(configuration)
+        settings.drainWindow = configuration.drainWindow
         let descriptors = raiseDescriptorLimit()
         settings.fit(descriptors: descriptors)
         if settings.connectionLimit < configuration.limits.connections {

@@ -40,9 +40,7 @@ struct NodeStop {
 
     /// Moves all clients to other nodes within `window`, and waits until they have disconnected.
     static func drain(_ front: Front, _ engine: Engine, window: Duration) async {
-        let status = await engine.clusterStatus()
-        let others = status.members.filter { $0.id != engine.identity.id && $0.state == "alive" }
-        let nodes = others.compactMap { $0.listen.map { "\($0)" } }
+        let nodes = await engine.clusterStatus().alternativeAddresses
         // Without another node, disconnect the clients at once.
         await front.drain(within: nodes.isEmpty ? .zero : window, nodes: nodes)
         // Do not wait longer for clients that ignore the close.

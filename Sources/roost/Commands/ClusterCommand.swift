@@ -1,11 +1,12 @@
 import ArgumentParser
 import JSON
 
-/// `roost cluster`: shows the cluster as a node sees it, and removes nodes from it.
+/// `roost cluster`: shows the cluster as a node sees it, and drains or removes nodes.
 struct ClusterCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "cluster", abstract: "Show the cluster, and remove nodes from it.",
-        subcommands: [Show.self, Await.self, Leave.self, Forget.self], defaultSubcommand: Show.self)
+        commandName: "cluster", abstract: "Show the cluster, and drain or remove nodes.",
+        subcommands: [Show.self, Await.self, Drain.self, Undrain.self, Leave.self, Forget.self],
+        defaultSubcommand: Show.self)
 
     /// `roost cluster show`.
     struct Show: AsyncParsableCommand {
@@ -39,6 +40,45 @@ struct ClusterCommand: AsyncParsableCommand {
         }
     }
 
+    /// `roost cluster drain`.
+    struct Drain: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Move the clients of the node at --url to other nodes.",
+            discussion: """
+                The node refuses new WebSockets and event streams, and /readyz fails. It remains a member, and still \
+                answers HTTP requests. The command returns at once. "roost cluster undrain" or a restart ends the drain.
+                """)
+
+        @Option(help: "The time over which the clients move. (default: drain-seconds of the node)")
+        var seconds: Int?
+
+        @Flag(help: "Drain the node even if no other member is alive.")
+        var force = false
+
+        @OptionGroup var client: ClientOptions
+
+        func run() async throws {
+            let path = "/api/v1/cluster/drain?force=\(force)" + (seconds.map { "&seconds=\($0)" } ?? "")
+            let state = try await oneNode(client, "the node to drain").call(.POST, path)
+            if client.json { return writeLine(state.bytes) }
+            let name = state["node"]?.string ?? "?"
+            writeLine("\(name) is drained; its clients move within \(number(state["seconds"])) s")
+        }
+    }
+
+    /// `roost cluster undrain`.
+    struct Undrain: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(abstract: "Let the drained node at --url accept clients again.")
+
+        @OptionGroup var client: ClientOptions
+
+        func run() async throws {
+            let state = try await oneNode(client, "the drained node").call(.DELETE, "/api/v1/cluster/drain")
+            if client.json { return writeLine(state.bytes) }
+            writeLine("\(state["node"]?.string ?? "?") accepts clients")
+        }
+    }
+
     /// `roost cluster leave`.
     struct Leave: AsyncParsableCommand {
         static let configuration = CommandConfiguration(
@@ -53,10 +93,8 @@ struct ClusterCommand: AsyncParsableCommand {
         @OptionGroup var client: ClientOptions
 
         func run() async throws {
-            guard try client.addresses().count == 1 else {
-                throw CommandFailure.configuration("give exactly one --url: the node that leaves the cluster")
-            }
-            let left = try await RESTClient(client).call(.POST, "/api/v1/cluster/leave")
+            let node = try oneNode(client, "the node that leaves the cluster")
+            let left = try await node.call(.POST, "/api/v1/cluster/leave")
             writeLine(client.json ? Array(left.bytes) : Array(sentence(left, "has left the cluster").utf8))
         }
     }
@@ -110,6 +148,12 @@ struct ClusterCommand: AsyncParsableCommand {
             let removed = try await RESTClient(client).call(.DELETE, path)
             writeLine(client.json ? Array(removed.bytes) : Array(sentence(removed, "is forgotten").utf8))
         }
+    }
+
+    /// A client for an action that must not fail over to another node.
+    private static func oneNode(_ client: ClientOptions, _ meaning: String) throws(CommandFailure) -> RESTClient {
+        guard try client.addresses().count == 1 else { throw .configuration("give exactly one --url: \(meaning)") }
+        return try RESTClient(client)
     }
 
     private static func number(_ view: JSONView?) -> String {

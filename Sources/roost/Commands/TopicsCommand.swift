@@ -5,7 +5,7 @@ import JSON
 struct TopicsCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "topics", abstract: "List, create and delete topics, and publish their dead letters again.",
-        subcommands: [List.self, Create.self, Delete.self, Retry.self, Purge.self],
+        subcommands: [List.self, Create.self, Delete.self, Retry.self, Purge.self, Subscribers.self],
         defaultSubcommand: List.self)
 
     /// `roost topics list`.
@@ -159,6 +159,27 @@ struct TopicsCommand: AsyncParsableCommand {
             let answer = try await RESTClient(client).call(.POST, "/api/v1/cluster/purge")
             let count = answer["forgotten"]?.unsigned ?? 0
             writeLine(client.json ? Array(answer.bytes) : Array("forgotten names of deleted topics: \(count)".utf8))
+        }
+    }
+
+    /// `roost topics subscribers`.
+    struct Subscribers: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(abstract: "Count the subscribers of a topic on each node.")
+
+        @Argument(help: "The topic's name.")
+        var topic: String
+
+        @OptionGroup var client: ClientOptions
+
+        func run() async throws {
+            var rows = [["NODE", "SUBSCRIBERS"]]
+            for (node, rest) in try await NodeClients.of(client, all: true) {
+                let answer = try await rest.call(.GET, "/api/v1/subscribers?topic=\(pathSegment(topic))")
+                if client.json { writeLine(answer.bytes) }
+                rows.append([node, "\(answer["subscribers"]?.unsigned ?? 0)"])
+            }
+            guard !client.json else { return }
+            for line in table(rows) { writeLine(line) }
         }
     }
 }

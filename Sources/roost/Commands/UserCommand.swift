@@ -1,11 +1,60 @@
 import ArgumentParser
 import Foundation
+import JSON
 import Runtime
 
 /// `roost user`: manages the file of users who can log in.
 struct UserCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "user", abstract: "Manage users who log in with a name and a password.", subcommands: [Add.self])
+        commandName: "user", abstract: "Manage users who log in with a name and a password.",
+        subcommands: [Add.self, List.self, Roles.self])
+
+    /// `roost user list`.
+    struct List: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(abstract: "List the users that a running node knows.")
+
+        @OptionGroup var client: ClientOptions
+
+        func run() async throws {
+            var rows = [["USER", "ROLES", "GROUPS"]]
+            var next: String? = ""
+            while let after = next {
+                let page = try await RESTClient(client).call(.GET, "/api/v1/users?after=\(pathSegment(after))")
+                if client.json { writeLine(page.bytes) }
+                for user in page["users"]?.elements() ?? [] {
+                    rows.append([user["name"]?.string ?? "", joined(user["roles"]), joined(user["groups"])])
+                }
+                next = page["more"]?.bool == true ? rows.last?.first : nil
+            }
+            guard !client.json else { return }
+            for line in table(rows) { writeLine(line) }
+        }
+    }
+
+    /// `roost user roles`.
+    struct Roles: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(abstract: "List the roles of a running node with their grants.")
+
+        @OptionGroup var client: ClientOptions
+
+        func run() async throws {
+            let answer = try await RESTClient(client).call(.GET, "/api/v1/roles")
+            if client.json { return writeLine(answer.bytes) }
+            var rows = [["ROLE", "ACTIONS", "TOPICS"]]
+            for role in answer["roles"]?.elements() ?? [] {
+                let (name, grants) = (role["name"]?.string ?? "", role["grants"]?.elements() ?? [])
+                rows += grants.map { [name, joined($0["actions"]), joined($0["topics"])] }
+                let scope = role["unrestricted"]?.bool == true ? "all" : "-"
+                if grants.isEmpty { rows.append([name, scope, scope]) }
+            }
+            for line in table(rows) { writeLine(line) }
+        }
+    }
+
+    private static func joined(_ list: JSONView?) -> String {
+        let texts = (list?.elements() ?? []).compactMap(\.string)
+        return texts.isEmpty ? "-" : texts.joined(separator: ",")
+    }
 
     /// `roost user add`.
     struct Add: AsyncParsableCommand {

@@ -1,5 +1,6 @@
 import Glibc
 import JSON
+import Runtime
 
 /// Checks a running cluster from this machine. It queries every member directly.
 struct ClusterChecks: Sendable {
@@ -71,6 +72,11 @@ struct ClusterChecks: Sendable {
                             "members", "\(node.name) is \(node.state), but does not respond here: \(failure)",
                             "Open its client port to this machine. If the node hangs, restart it."
                         ))
+                } else if node.unreadiness == OperatorDrain.reason {
+                    findings.append(
+                        .warning(
+                            "members", "\(node.name) is drained and accepts no clients",
+                            "When its maintenance is over, run roost cluster undrain with its --url."))
                 } else if let reason = node.unreadiness {
                     findings.append(
                         .problem(

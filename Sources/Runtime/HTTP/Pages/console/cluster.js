@@ -1,11 +1,11 @@
-/** The members of the cluster: forget a dead one, take this node out, back it up. */
+/** The members of the cluster: drain one, forget a dead one, take this node out, back it up. */
 import { backUp } from "./backup.js";
-import { confirm, element, fill, hint, notify, panel, row, table, taskButton } from "./elements.js";
+import { confirm, element, fill, hint, notify, panel, refill, row, table, taskButton } from "./elements.js";
 import { bytes, count } from "./format.js";
 import { stateOf } from "./overview.js";
 
 const GONE = ["dead", "away", "absent"];
-const COLUMNS = ["Node", "State", "Address", ["Records behind", "number"], ""];
+const COLUMNS = ["Node", "State", "Address", ["Connections", "number"], ["Records behind", "number"], ""];
 
 export function cluster(root, { node, figures, signal }) {
   const members = element("div");
@@ -16,6 +16,8 @@ export function cluster(root, { node, figures, signal }) {
     if (signal.aborted) notify(`The backup is complete: ${bytes(size)}.`); // the user has opened another section
   };
   fill(root, element("h2", {}, "Cluster"), members,
+    hint("Drain a node before maintenance: its clients move to other nodes, and it remains a member. ",
+      "Open consoles stay connected to it."),
     panel("Back up",
       hint("A snapshot of all topics and messages, as a tar file. To restore it, unpack it and run “roost restore”. ",
         "It does not contain keys, users and the configuration."),
@@ -25,17 +27,39 @@ export function cluster(root, { node, figures, signal }) {
         "To restart a node, stop its process instead."),
       row(taskButton("Take this node out…", () => leave(node, figures), { class: "danger" }))));
 
-  figures.follow(() => {
-    const rows = figures.members.map(({ id, name, state, listen, lag, isOwn }) =>
-      [name, id, state, listen ?? "–", isOwn ? "–" : count(lag ?? undefined)]);
-    if (members.dataset.shown === JSON.stringify(rows)) return; // keeps the focus on its button
-    members.dataset.shown = JSON.stringify(rows);
-    fill(members, table("Members", COLUMNS, rows.map(([name, id, state, ...rest]) => [
-      [element("strong", {}, name), " ", element("small", {}, id)], stateOf(state), ...rest,
-      GONE.includes(state)
-        && taskButton("Forget…", () => forget(node, figures, id, name), { class: "danger small", of: name }),
-    ])));
-  }, signal);
+  function actionFor(member) {
+    const { id, name, state, isDrained } = member;
+    const action = (text, task, kind) => taskButton(text, task, { class: `${kind} small`, of: name });
+    if (GONE.includes(state)) return action("Forget…", () => forget(node, figures, id, name), "danger");
+    if (isDrained) return action("Undrain", () => undrain(figures, member), "quiet");
+    return Boolean(member.figures) && action("Drain…", () => drain(figures, member), "quiet");
+  }
+
+  figures.follow(() => refill(members, table("Members", COLUMNS, figures.members.map((member) => [
+    [element("strong", {}, member.name), " ", element("small", {}, member.id)],
+    stateOf(member.isDrained ? "drained" : member.state), member.listen ?? "–", count(member.figures?.connections),
+    member.isOwn ? "–" : count(member.lag ?? undefined), actionFor(member),
+  ]))), signal);
+}
+
+async function drain(figures, member) {
+  const isLast = !figures.members.some(({ id, state, isDrained }) =>
+    id !== member.id && state === "alive" && !isDrained);
+  const text = [
+    isLast ? "No other node accepts clients, so its clients cannot reconnect." : "Its clients move to other nodes.",
+    "It accepts no new clients, and /readyz fails, until you undrain or restart it.",
+    "Load balancers stop using it. To undrain it, you must reach it at its own address.",
+  ];
+  const action = isLast ? "Drain it anyway" : "Drain the node";
+  if (!(await confirm({ title: `Drain ${member.name}?`, text, action }))) return;
+  const query = new URLSearchParams({ node: member.id, force: isLast });
+  const { seconds } = await figures.askMember(member, "POST", `/api/v1/cluster/drain?${query}`);
+  notify(`${member.name} is drained. Its clients move within ${seconds} s.`);
+}
+
+async function undrain(figures, member) {
+  await figures.askMember(member, "DELETE", `/api/v1/cluster/drain?${new URLSearchParams({ node: member.id })}`);
+  notify(`${member.name} accepts clients again.`);
 }
 
 async function forget(node, figures, id, name) {
@@ -57,13 +81,13 @@ async function forget(node, figures, id, name) {
 }
 
 async function leave(node, figures) {
-  const { name } = figures.members.find(({ isOwn }) => isOwn);
+  const { id, name } = figures.members.find(({ isOwn }) => isOwn);
   const text = [
     "Its clients move to other nodes, and its process ends.",
     "This page stops working: open the console at another node.",
   ];
   if (!(await confirm({ title: `Take ${name} out of the cluster?`, text, action: "Leave the cluster" }))) return;
   notify(`${name} is handing over its data…`);
-  const { members } = await node.ask("POST", "/api/v1/cluster/leave");
+  const { members } = await node.ask("POST", `/api/v1/cluster/leave?${new URLSearchParams({ node: id })}`);
   notify(`${name} has left the cluster. ${members} members remain.`);
 }

@@ -11,6 +11,7 @@ import { schedules } from "./schedules.js";
 import { sql } from "./sql.js";
 import { topics } from "./topics.js";
 import { trace } from "./trace.js";
+import { users } from "./users.js";
 
 /** The sections by their names in the URL. */
 const SECTIONS = new Map([
@@ -21,6 +22,7 @@ const SECTIONS = new Map([
   ["trace", { title: "Trace", show: trace }],
   ["groups", { title: "Queue groups", show: groups }],
   ["schedules", { title: "Schedules", show: schedules }],
+  ["users", { title: "Users and roles", show: users }],
   ["cluster", { title: "Cluster", show: cluster }],
   ["audit", { title: "Audit", show: audit }],
 ]);

@@ -4,9 +4,9 @@
  * A node reports only its own figures, so the page asks every living member directly, if the browser can reach it.
  */
 import { Roost } from "/roost.js";
-import { addressOf } from "/roost/addresses.js";
 import { Hour } from "./hour.js";
 import { numberOf } from "./json.js";
+import { consoleAddress } from "./node.js";
 
 /** The maximum number of other members to ask for figures. */
 const REPORTERS_LIMIT = 32;
@@ -28,6 +28,8 @@ export class Figures extends EventTarget {
   trouble = "";
   /** Since when the node has not answered; undefined if it does. Meanwhile all other figures are outdated. */
   silentSince = undefined;
+  /** Whether requests to the address of this page have reached different nodes. */
+  isBalanced = false;
   #hour = new Hour();
   #node;
   #reporters = new Map(); // member id → its client and its last figures
@@ -134,7 +136,11 @@ export class Figures extends EventTarget {
       if (!reporter) continue;
       if (member.isOwn) this.#updateReporter(reporter, own);
       const { figures, delivered, problem, trouble } = reporter;
-      Object.assign(member, { figures, delivered, problem, trouble });
+      const metrics = member.isOwn ? this.metrics : reporter.metrics;
+      Object.assign(member, {
+        figures, delivered, problem, trouble, isDrained: metrics?.get("roost_drained") === 1,
+        diskFree: metrics?.get("roost_disk_free_bytes"),
+      });
     }
     const ids = new Set(this.members.filter(isRunning).map((each) => each.id));
     for (const [id, { client }] of this.#reporters) {
@@ -202,7 +208,7 @@ export class Figures extends EventTarget {
     if (!isRunning(member) || !address) return undefined;
     if (!this.#reporters.has(member.id) && this.#reporters.size > REPORTERS_LIMIT) return undefined;
     const reporter = this.#reporter(member.id);
-    reporter.client ??= this.#connect(addressOf(address));
+    reporter.client ??= this.#connect(consoleAddress(address));
     if (!reporter.isAsking) this.#askFor(reporter, address);
     return reporter;
   }
@@ -218,9 +224,11 @@ export class Figures extends EventTarget {
     try {
       this.#updateReporter(reporter, await reporter.client.call("metrics", {}, { once: true, timeout: 5_000 }));
       reporter.problem = undefined;
-      reporter.trouble = await readTrouble(address);
+      Object.assign(reporter, await readHealth(address));
     } catch (error) {
-      Object.assign(reporter, { figures: undefined, delivered: undefined, problem: error, trouble: "" });
+      Object.assign(reporter, {
+        figures: undefined, delivered: undefined, metrics: undefined, problem: error, trouble: "",
+      });
     } finally {
       reporter.isAsking = false;
     }
@@ -234,21 +242,28 @@ export class Figures extends EventTarget {
   }
 
   async #readMetrics() {
-    const text = await (await fetch("/metrics", { signal: AbortSignal.timeout(TIMEOUT_MS) })).text();
-    this.metrics = new Map(text.split("\n").filter((line) => line && line[0] !== "#").map((line) => {
-      const end = line.lastIndexOf(" ");
-      return [line.slice(0, end), Number(line.slice(end + 1))];
-    }));
-    const isReady = this.metrics.get("roost_accepting") !== 0;
-    this.trouble = isReady ? "" : await readTrouble("");
+    Object.assign(this, await readHealth(""));
   }
 
   async #readMembers() {
     const { node, members } = await this.#node.ask(
       "GET", "/api/v1/cluster", undefined, AbortSignal.timeout(TIMEOUT_MS));
+    this.isBalanced ||= node.name !== (this.#node.roost.session?.node ?? node.name);
     this.#id = node.id;
     this.#details = new Map(members.map(({ id, wire, bus, tlsListen }) => [id, { wire, bus, tlsListen }]));
   }
+}
+
+/** A node's `metrics`, and its `trouble`. */
+async function readHealth(address) {
+  const text = await (await fetch(`${address}/metrics`, { signal: AbortSignal.timeout(TIMEOUT_MS) })).text();
+  const metrics = new Map(text.split("\n").filter((line) => line && line[0] !== "#").map((line) => {
+    const end = line.lastIndexOf(" ");
+    return [line.slice(0, end), Number(line.slice(end + 1))];
+  }));
+  const trouble = await readTrouble(address);
+  // A drained node is not ready either, but it accepts messages.
+  return { metrics, trouble: trouble === "this node is drained" ? "" : trouble };
 }
 
 /** Why a node accepts no messages, in its own words; empty if it does. */

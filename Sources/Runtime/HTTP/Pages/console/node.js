@@ -4,6 +4,9 @@ import { parse } from "./json.js";
 
 const KEY = "roost-token";
 
+/** The address for the console's WebSocket to a node. A drained node keeps and accepts such connections. */
+export const consoleAddress = (origin) => `${origin}/live?console=true`;
+
 export class ServingNode extends EventTarget {
   #token;
 
@@ -11,7 +14,7 @@ export class ServingNode extends EventTarget {
     super();
     this.#token = token;
     // The page shows this node's data, so the client must not move to another node.
-    this.roost = new Roost({ nodes: location.origin, token: this.#token, discover: false });
+    this.roost = new Roost({ nodes: consoleAddress(location.origin), token: this.#token, discover: false });
     this.roost.on("state", (state) => this.#dispatch("state", state));
     this.roost.on("error", (error) => error.code?.startsWith("AUTH_") && this.#dispatch("unauthorized", error));
     this.roost.on("expiring", () => this.#renew());

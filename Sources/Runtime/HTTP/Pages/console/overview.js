@@ -7,8 +7,8 @@ import { SPAN } from "./hour.js";
 import { problemsOf, remedyOf } from "./problems.js";
 
 const COLUMNS = [
-  "Node", "State", ["Processor", "number"], ["Memory", "number"], ["Connections", "number"],
-  ["Deliveries/s", "number"], ["Records behind", "number"], ["Version", "number"],
+  "Node", "State", ["Processor", "number"], ["Memory", "number"], ["Free disk", "number"],
+  ["Connections", "number"], ["Deliveries/s", "number"], ["Records behind", "number"], ["Version", "number"],
 ];
 
 export function overview(root, { figures, signal }) {
@@ -59,16 +59,17 @@ function showProblems(list, problems) {
 }
 
 function rowOf(member) {
-  const { name, state, isOwn, listen, figures, lag, wire, delivered } = member;
+  const { name, state, isOwn, listen, figures, lag, wire, delivered, isDrained, diskFree } = member;
   const address = listen && `${location.protocol}//${reachable(listen)}/console`;
   const named = isOwn || !address || location.protocol === "https:" || state !== "alive"
     ? element("strong", {}, name)
     : element("a", { href: address, title: "Open this node's console" }, name);
   return [
     [named, isOwn && element("small", {}, " this node")],
-    stateOf(state),
+    stateOf(isDrained ? "drained" : state),
     figures ? `${figures.cpu.toFixed(0)} %` : "–",
     bytes(figures?.memory),
+    bytes(diskFree),
     count(figures?.connections),
     brief(delivered),
     isOwn ? "–" : count(lag ?? undefined),

@@ -51,7 +51,15 @@ function ofMembers(members) {
       remedy: "Publishes that ask for “replicated” may fail. Start the others.",
     });
   }
-  for (const { name, state, isOwn, isConnected, bus, lag, trouble } of living) {
+  for (const { name, state, isOwn, isConnected, bus, lag, trouble, isDrained } of living) {
+    if (isDrained) {
+      found.push({
+        isGrave: living.every((each) => each.isDrained),
+        what: `${name} is drained and accepts no clients.`,
+        remedy: "Undo this when its maintenance is over.",
+        link: ["Undrain it", "#/cluster"],
+      });
+    }
     if (isOwn) continue;
     if (trouble) {
       found.push({ isGrave: true, what: `${name} accepts no messages: ${trouble}.`, remedy: remedyOfTrouble(trouble) });
@@ -81,6 +89,10 @@ function ofNode(figures) {
   const add = (isGrave, what, remedy) => found.push({ isGrave, what, remedy });
   if (figures.trouble) {
     add(true, `This node accepts no messages: ${figures.trouble}.`, remedyOfTrouble(figures.trouble));
+  }
+  if (figures.isBalanced) {
+    add(false, "A load balancer sends the requests of this page to different nodes.",
+      "Figures and connections may appear under the wrong node. Open the console at the address of one node.");
   }
   const damaged = figures.total("roost_log_damaged_parts_total");
   if (damaged) {

@@ -1,5 +1,5 @@
 /** One topic: its messages, live view, and settings. */
-import { element, facts, fill, refill, repeat, run } from "./elements.js";
+import { element, facts, fill, hint, refill, repeat, run } from "./elements.js";
 import { bytes, count, time } from "./format.js";
 import { history } from "./history.js";
 import { live } from "./live.js";
@@ -19,10 +19,11 @@ const TABS = new Map([
 ]);
 
 export async function topic(root, context) {
-  const { node, name, query, signal } = context;
+  const { node, figures, name, query, signal } = context;
   const summary = element("dl", { class: "facts" });
+  const byNode = hint();
   const body = element("div", { class: "section" });
-  fill(root, element("a", { href: "#/topics" }, "Topics"), element("h2", {}, name), summary);
+  fill(root, element("a", { href: "#/topics" }, "Topics"), element("h2", {}, name), summary, byNode);
   const describe = () => node.call("get-topic", { topicName: name });
   const described = await run(root, describe);
   if (signal.aborted || !described) return;
@@ -42,5 +43,12 @@ export async function topic(root, context) {
   ]));
   update(described);
   repeat(() => describe().then(update), REFRESH_MS, signal);
+  const countByNode = async () => {
+    const answers = await figures.askAll("GET", `/api/v1/subscribers?topic=${encodeURIComponent(name)}`, signal);
+    const counts = answers.map(({ member, answer }) => `${count(answer?.subscribers)} on ${member.name}`);
+    refill(byNode, `Subscribers by node: ${counts.join(", ")}`);
+  };
+  countByNode().catch(() => {}); // the next refresh tries again
+  repeat(countByNode, REFRESH_MS, signal);
   show(body, { ...context, topic: described });
 }

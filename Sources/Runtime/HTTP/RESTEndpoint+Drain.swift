@@ -1,0 +1,57 @@
+import Broker
+import Hummingbird
+import HummingbirdCore
+import JSON
+import Model
+
+/// `/api/v1/cluster/drain`: drains this node, and undoes that. Requires the right to manage the cluster.
+extension RESTEndpoint {
+    func drainNode(_ request: Request, _ context: RoostContext) async throws -> Response {
+        _ = try principal(request).get()
+        let (window, isForced) = (try drainWindow(of: request), try request.flag("force"))
+        let detail = "within \(window.components.seconds) s\(isForced ? ", forced" : "")"
+        try await recording(AuditedAction(.drainNode, on: services.identity.name, detail), request, context) {
+            _ = try await operatorName(request, context)
+            try requireThisNode(request)
+            let nodes = await services.clusterStatus().alternativeAddresses
+            guard isForced || !nodes.isEmpty else {
+                throw Refusal.memberNeeded("no other member is alive to take the clients: use force to drain anyway")
+            }
+            drain.start(within: window, nodes: nodes)
+        }
+        return drainState(window: window)
+    }
+
+    func undrainNode(_ request: Request, _ context: RoostContext) async throws -> Response {
+        try await recording(AuditedAction(.undrainNode, on: services.identity.name), request, context) {
+            _ = try await operatorName(request, context)
+            try requireThisNode(request)
+            drain.cancel()
+        }
+        return drainState(window: nil)
+    }
+
+    private func drainWindow(of request: Request) throws(Refusal) -> Duration {
+        guard let text = request.query("seconds") else { return settings.drainWindow }
+        guard let seconds = Int(text), FrontSettings.drainSeconds.contains(seconds) else {
+            throw .invalidMessage("\"seconds\" must be a number from 0 to \(FrontSettings.drainSeconds.upperBound)")
+        }
+        return .seconds(seconds)
+    }
+
+    /// `window` is nil if the node is not drained.
+    private func drainState(window: Duration?) -> Response {
+        .success { writer in
+            writer.beginObject()
+            writer.key("node")
+            writer.string(services.identity.name)
+            writer.key("drained")
+            writer.bool(window != nil)
+            if let window {
+                writer.key("seconds")
+                writer.integer(window.components.seconds)
+            }
+            writer.endObject()
+        }
+    }
+}

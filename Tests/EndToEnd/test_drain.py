@@ -1,0 +1,150 @@
+"""An operator drains a node: its clients move away, it remains a member, and the drain can be undone."""
+
+import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from websockets.exceptions import InvalidStatus
+
+from cluster import BINARY, LIMIT, Cluster, eventually
+from crowd import close_code, raw
+from events import Events
+from live import Gone, connect
+from test_audit import recorded
+from tokens import auth_flags, token
+
+DRAIN = "/api/v1/cluster/drain"
+CONSOLE = "/live?console=true"
+
+
+@pytest.fixture
+def two():
+    with Cluster(2) as cluster:
+        yield cluster
+
+
+def roost(node, *arguments):
+    command = [BINARY, *arguments, "--url", f"http://{node.front}"]
+    return subprocess.run(command, capture_output=True, text=True, timeout=LIMIT).stdout
+
+
+def assert_drained(node):
+    assert node.call("GET", "/readyz") == (503, "this node is drained\n")
+    assert node.metric("roost_drained") == 1
+    with pytest.raises(InvalidStatus, match="503"), connect(f"{node.url}/live"):
+        pass
+    assert Events(node.front, "?topic=any").status == 503
+
+
+def test_a_drained_node_moves_its_clients_and_remains_a_replica(two, connect_client, topic):
+    a, b = two.nodes
+    client = connect_client(a)
+    assert roost(a, "cluster", "drain") == "node-1 is drained; its clients move within 1 s\n"
+    assert client.other()["data"]["nodes"] == [b.front]
+    assert client.expect_close() == 1012
+    assert_drained(a)
+    assert "node-1 is drained" in roost(b, "doctor")
+    moved = connect_client(b)
+    moved.create(topic)
+    moved.replicate(topic, 1)
+    assert len(a.get(f"/api/v1/topics/{topic}/messages")["data"]["messages"]) == 1
+    assert roost(a, "cluster", "undrain") == "node-1 accepts clients\n"
+    assert a.get("/readyz") == "ready\n"
+    connect_client(a).subscribe(topic)
+    counts = [line.split() for line in roost(a, "topics", "subscribers", topic).splitlines()[1:]]
+    assert sorted(counts) == [["node-1", "1"], ["node-2", "0"]]
+    for action in ("drain-node", "undrain-node"):
+        eventually(f"{action} is recorded", lambda: recorded(b, action=action, object=a.name, outcome="done"))
+
+
+def test_clients_that_have_not_moved_stay_after_an_undo(two, connect_client):
+    a = two[0]
+    clients = [connect_client(a) for _ in range(40)]
+
+    def count_connected():
+        count = 0
+        for client in clients:
+            try:
+                client.ask("list-topic")
+                count += 1
+            except Gone:
+                pass
+        return count
+
+    for method in ("POST", "POST", "DELETE", "DELETE"):
+        assert a.call(method, f"{DRAIN}?seconds=5")[0] == 200
+    remaining = count_connected()
+    time.sleep(5)  # nothing may happen in the rest of the window
+    assert count_connected() == remaining > 0
+
+
+def test_a_second_drain_shortens_the_window_and_consoles_stay(two, connect_client):
+    a = two[0]
+    client = connect_client(a)
+    with connect(a.url + CONSOLE) as console:
+        console.recv(LIMIT)
+        for seconds in (3_600, 0):
+            assert a.call("POST", f"{DRAIN}?seconds={seconds}")[1]["data"]["seconds"] == seconds
+        assert client.expect_close() == 1012
+        console.send('{"id":"1","method":"list-topic"}')
+        assert '"ok":true' in console.recv(LIMIT)
+
+
+def test_wrong_requests_are_refused_and_change_nothing(tmp_path):
+    roles = 'roles: {watcher: {monitor: ["#"]}}'
+    with Cluster(1, *auth_flags(tmp_path, roles), token=token("root", roles=["admin"])) as cluster:
+        node = cluster[0]
+        for method, action in (("POST", "drain-node"), ("DELETE", "undrain-node")):
+            assert node.call(method, f"{DRAIN}?force=true", token="wrong")[0] == 401
+            assert node.call(method, f"{DRAIN}?force=true", token=token("eve", roles=["watcher", "user"]))[0] == 403
+            assert node.call(method, f"{DRAIN}?force=true&node=other")[0] == 400
+            eventually("it is recorded", lambda: recorded(node, action=action, user="eve", outcome="PERMISSION_DENIED"))
+        for query in ("seconds=-1", "seconds=3601", "seconds=soon", "force=yes"):
+            assert node.call("POST", f"{DRAIN}?{query}")[0] == 400
+        assert node.call("POST", "/api/v1/cluster/leave?node=other")[0] == 400
+        assert node.call("GET", DRAIN)[0] == 405
+        assert node.call("POST", DRAIN)[0] == 409, "no other node can take the clients"
+        assert node.get("/readyz") == "ready\n"
+        assert node.call("POST", f"{DRAIN}?force=true&node={node.name}")[0] == 200
+        assert node.call("POST", "/api/v1/cluster/leave")[0] == 409
+        assert_drained(node)
+
+
+def test_sigterm_does_not_wait_for_a_long_drain_and_cannot_be_undone(two, connect_client):
+    a = two[0]
+    client = connect_client(a)
+    assert a.call("POST", f"{DRAIN}?seconds=3600")[0] == 200
+    wire, stream = raw(a, CONSOLE)
+    with wire, stream:  # it does not answer the close frame, so the node waits for it
+        a.process.terminate()
+        assert close_code(stream) == 1012
+        assert a.call("DELETE", DRAIN)[0] == 503
+    assert client.expect_close() == 1012
+    assert a.process.wait(LIMIT) == 0
+    assert a.start().get("/readyz") == "ready\n"
+
+
+def test_a_drained_node_can_leave(two):
+    assert two[0].call("POST", DRAIN)[0] == 200
+    eventually("the node leaves", lambda: two[0].call("POST", "/api/v1/cluster/leave")[0] == 200)
+    assert two[0].process.wait(LIMIT) == 0
+
+
+def test_a_node_remains_drained_after_a_failed_leave(two, connect_client, topic):
+    """Waits a minute for the timeout of the hand-over."""
+    a, b = two.nodes
+    client = connect_client(a)
+    client.create(topic)
+    client.replicate(topic, 1)
+    assert a.call("POST", DRAIN)[0] == 200
+    wire, stream = raw(a, CONSOLE)
+    with wire, stream, ThreadPoolExecutor() as pool:
+        leaving = pool.submit(a.call, "POST", "/api/v1/cluster/leave")
+        assert close_code(stream) == 1012
+        b.kill()
+        assert a.call("DELETE", DRAIN)[0] == 503
+        assert leaving.result()[0] == 503
+    assert_drained(a)
+    assert a.call("DELETE", DRAIN)[0] == 200
+    connect_client(a).publish(topic, 2, ack="stored")
