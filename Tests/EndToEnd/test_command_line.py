@@ -171,3 +171,15 @@ def test_a_message_that_is_resent_after_a_crash_is_printed_once(fresh_three, top
         follower.kill()
         follower.wait()
         follower.stdout.close()
+
+
+def test_retention_and_permission_are_changed_independently(node, topic):
+    def change(*options):
+        command = [BINARY, "topics", "change", topic, *options, "--json", "--url", f"http://{node.front}"]
+        changed = json.loads(subprocess.check_output(command))
+        return changed["retention"].get("messages"), changed["permission"]
+
+    node.call("POST", "/api/v1/topics", {"name": topic, "permission": 16_383})
+    assert change("--retention-messages", "9") == (9, 16_383)
+    assert change("--permission", "32767") == (9, 32_767)
+    assert change("--keep-everything") == (None, 32_767)

@@ -1,11 +1,11 @@
 import ArgumentParser
 import JSON
 
-/// `roost topics`: lists, creates and deletes topics.
+/// `roost topics`: lists, creates, changes and deletes topics.
 struct TopicsCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
-        commandName: "topics", abstract: "List, create and delete topics, and publish their dead letters again.",
-        subcommands: [List.self, Create.self, Delete.self, Retry.self, Purge.self, Subscribers.self],
+        commandName: "topics", abstract: "List, create, change and delete topics, and publish dead letters again.",
+        subcommands: [List.self, Create.self, Change.self, Delete.self, Retry.self, Purge.self, Subscribers.self],
         defaultSubcommand: List.self)
 
     /// `roost topics list`.
@@ -50,17 +50,7 @@ struct TopicsCommand: AsyncParsableCommand {
         @Option(help: "disk or memory. (default: disk)")
         var durability: String?
 
-        @Option(help: ArgumentHelp("Keep at most this many messages.", valueName: "number"))
-        var retentionMessages: UInt64?
-
-        @Option(help: ArgumentHelp("Keep at most this many bytes.", valueName: "number"))
-        var retentionBytes: UInt64?
-
-        @Option(help: ArgumentHelp("Keep messages for this many seconds.", valueName: "number"))
-        var retentionSeconds: UInt64?
-
-        @Option(help: ArgumentHelp("The permission mask of the topic.", valueName: "number"))
-        var permission: UInt64?
+        @OptionGroup var settings: Settings
 
         @OptionGroup var client: ClientOptions
 
@@ -77,10 +67,68 @@ struct TopicsCommand: AsyncParsableCommand {
                 writer.key(key)
                 writer.string(value)
             }
+            settings.write(to: &writer, withRetention: true)
+            writer.endObject()
+            return writer.bytes
+        }
+    }
+
+    /// `roost topics change`.
+    struct Change: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(
+            abstract: "Change the retention or the permission of a topic.",
+            discussion: "A new retention replaces the old one, so give all limits that you want.")
+
+        @Argument(help: "The topic's name.")
+        var name: String
+
+        @OptionGroup var settings: Settings
+
+        @Flag(help: "Remove all retention limits.")
+        var keepEverything = false
+
+        @OptionGroup var client: ClientOptions
+
+        func validate() throws {
+            if keepEverything, settings.hasLimit {
+                throw ValidationError("Give limits or --keep-everything, not both.")
+            }
+        }
+
+        func run() async throws {
+            var writer = JSONWriter()
+            writer.beginObject()
+            settings.write(to: &writer, withRetention: keepEverything || settings.hasLimit)
+            writer.endObject()
+            let topic = try await RESTClient(client).call(
+                .PUT, "/api/v1/topics/\(pathSegment(name))", body: writer.bytes)
+            writeLine(client.json ? Array(topic.bytes) : Array("changed \(name)".utf8))
+        }
+    }
+
+    /// The options for a topic's retention and permission.
+    struct Settings: ParsableArguments {
+        @Option(help: ArgumentHelp("Keep at most this many messages.", valueName: "number"))
+        var retentionMessages: UInt64?
+
+        @Option(help: ArgumentHelp("Keep at most this many bytes.", valueName: "number"))
+        var retentionBytes: UInt64?
+
+        @Option(help: ArgumentHelp("Keep messages for this many seconds.", valueName: "number"))
+        var retentionSeconds: UInt64?
+
+        @Option(help: ArgumentHelp("The permission mask of the topic.", valueName: "number"))
+        var permission: UInt64?
+
+        var hasLimit: Bool { retentionMessages != nil || retentionBytes != nil || retentionSeconds != nil }
+
+        /// Writes the options as members of an open object.
+        func write(to writer: inout JSONWriter, withRetention: Bool) {
             if let permission {
                 writer.key("permission")
                 writer.unsigned(permission)
             }
+            guard withRetention else { return }
             writer.key("retention")
             writer.beginObject()
             let limits = [("messages", retentionMessages), ("bytes", retentionBytes), ("seconds", retentionSeconds)]
@@ -90,8 +138,6 @@ struct TopicsCommand: AsyncParsableCommand {
                 writer.unsigned(value)
             }
             writer.endObject()
-            writer.endObject()
-            return writer.bytes
         }
     }
 
