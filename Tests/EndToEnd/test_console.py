@@ -640,9 +640,19 @@ def test_every_section_fits_the_screen_and_names_its_controls(console, node, bro
         # difference.
         names = f"{VISIBLE}('main button, main a').map((each) => `${{each.localName}} ${{each.ariaLabel ?? each.textContent}}`)"
         assert browser.run(f"{names}.filter((each, index, all) => all.indexOf(each) !== index)") == [], place
+        scrolling = f"{VISIBLE}('#nav, .scroll:has(.mask)').filter((each) => each.scrollWidth > each.clientWidth)"
+        assert browser.run(f"{scrolling}.length") == 0, place
         cut = f"{VISIBLE}('main button').filter((each) => each.getBoundingClientRect().right > window.innerWidth)"
         assert browser.run(f"{cut}.map((each) => each.textContent)") == [], place
     assert browser.trouble == []
+
+
+def test_the_skip_link_keeps_the_section(console, browser):
+    console.go("sql")
+    console.see("One SELECT")
+    browser.run("document.querySelector('.skip').focus()")
+    browser.key("Enter")
+    assert browser.run("[location.hash, document.activeElement.id]") == ["#/sql", "content"]
 
 
 def test_the_whole_console_can_be_used_without_a_mouse(console, browser):

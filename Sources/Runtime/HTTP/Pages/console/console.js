@@ -121,12 +121,17 @@ function showSection() {
   shown = new AbortController();
   fill(find("nav"), [...SECTIONS].map(([name, { title }]) =>
     element("a", { href: `#/${name}`, "aria-current": SECTIONS.get(name) === section && "page" }, title)));
-  find("nav").querySelector("[aria-current]").scrollIntoView({ block: "nearest", inline: "center" });
   document.title = `${place.name || section.title} – Roost console`;
   const root = element("div", { class: "section" });
   fill(find("content"), root);
   section.show(root, { node, figures, signal: shown.signal, ...place });
 }
+
+// Following this link would change the URL, and so the section.
+document.querySelector(".skip").addEventListener("click", (event) => {
+  event.preventDefault();
+  find("content").focus();
+});
 
 window.addEventListener("hashchange", () => {
   if (!shown) return;

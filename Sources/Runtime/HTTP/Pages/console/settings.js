@@ -49,9 +49,9 @@ function retention(kept, change) {
 function permission({ permission: mask, kind }, change) {
   const box = (bit, label) =>
     element("input", { type: "checkbox", value: bit, checked: Boolean(mask & (1 << bit)), "aria-label": label });
-  const titles = RIGHTS.map((right) => element("th", { scope: "col" }, right));
-  const lines = WHO.map((who, group) => element("tr", {}, element("th", { scope: "row" }, who),
-    RIGHTS.map((right, place) => element("td", {}, box(group * 7 + place, `${who}: ${right}`)))));
+  const titles = WHO.map((who) => element("th", { scope: "col" }, who));
+  const lines = RIGHTS.map((right, place) => element("tr", {}, element("th", { scope: "row" }, right),
+    WHO.map((who, group) => element("td", {}, box(group * 7 + place, `${who}: ${right}`)))));
   const grid = element("table", { class: "mask" },
     element("thead", {}, element("tr", {}, element("td"), titles)), element("tbody", {}, lines));
   const save = () => {

@@ -28,7 +28,7 @@ export function topics(root, context) {
   const { signal, query } = context;
   const searched = element("input", {
     type: "search", name: "search", value: query.get("search") ?? "", autocomplete: "off", spellcheck: "false",
-    placeholder: "Part of a name, or a filter such as orders/+/events",
+    placeholder: "Name, or orders/#",
   });
   const withSystem = element("input", { type: "checkbox", name: "system" });
   const sorted = select([...ORDERS].map(([key, { title }]) => [key, title]), { name: "sort" }, query.get("sort") ?? "");
@@ -118,6 +118,10 @@ function showPages(list, search, measure, { node, figures }, signal) {
   async function show() {
     const progress = setInterval(() => {
       fill(place, `Searching… ${count(search.seen)} of ${count(figures.own?.topics)} topics`);
+      // A search of all names can take seconds. Meanwhile, show what it has found.
+      if (signal.aborted || measure) return;
+      if (!rows.isConnected) fill(list, rows, place);
+      if (page().length) draw();
     }, 300);
     try {
       await search.reach(measure ? SORTED + 1 : first + PAGE + 1);
@@ -139,7 +143,7 @@ function showPages(list, search, measure, { node, figures }, signal) {
     fill(note, measure && search.found.length > SORTED
       && `Only the first ${count(SORTED)} topics by name are sorted. Narrow the search to sort others.`);
     fill(place, `${count(first + 1)} to ${count(first + shown.length)}${total}`);
-    if (!rows.isConnected) fill(list, note, rows, row(back, place, next));
+    if (!back.isConnected) fill(list, note, rows, row(back, place, next));
     fill(rows); // drop the selection and focus of the previous page, which `refill` would keep
     draw();
     await refresh();
