@@ -93,7 +93,9 @@ package struct ControlPlane {
     }
 
     /// When the next ``Input/tick`` is due.
-    package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
+    ///
+    /// This is mutating only to keep the compiler from copying the control plane out of its owner.
+    package mutating func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
         min(membership.nextDeadline, replication.nextDeadline(after: now))
     }
 

@@ -22,7 +22,7 @@ extension String {
     func parts(upTo limit: Int, _ message: (Int) -> String) throws(Refusal) -> [String] {
         let count = utf8.reduce(1) { $1 == UInt8(ascii: ",") ? $0 + 1 : $0 }
         guard count <= limit else { throw .invalidMessage(message(count)) }
-        return split(separator: ",", omittingEmptySubsequences: false).map(String.init)
+        return count == 1 ? [String(self)] : split(separator: ",", omittingEmptySubsequences: false).map(String.init)
     }
 }
 

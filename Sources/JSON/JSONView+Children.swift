@@ -66,7 +66,7 @@ extension JSONView {
     package func fields(_ names: [StaticString]) throws(JSONError) -> [JSONView?] {
         try requireObject()
         return try walk { (walker) throws(JSONError) -> [JSONView?] in
-            var found = [JSONView?](repeating: nil, count: names.count)
+            var found: [JSONView?] = names.map { _ in nil }
             walker.enter()
             while let member = walker.nextMember() {
                 for index in names.indices {

@@ -33,6 +33,20 @@ package struct JSONWriter: Sendable {
         needsComma = false
     }
 
+    /// Copies precomputed text that ends with a key, such as `,"topic":`. It must contain its own commas.
+    ///
+    /// This is much faster than ``key(_:)``. Use it for what is written for every message.
+    package mutating func verbatim(_ text: StaticString) {
+        text.withUTF8Buffer { bytes.append(contentsOf: $0) }
+        needsComma = false
+    }
+
+    /// Starts an object with precomputed text that ends with a key, such as `{"type":"event","topic":`.
+    package mutating func beginObject(verbatim text: StaticString) {
+        separate()
+        verbatim(text)
+    }
+
     /// Writes any other key.
     package mutating func key(_ name: String) {
         string(name)

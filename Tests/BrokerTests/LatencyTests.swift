@@ -28,7 +28,7 @@ struct LatencyTests {
         #expect((0.06...0.15).contains(bench.shard.counters.latencies[.ownDelivery].sum), "each of them counts")
         bench.send(.follow("t", since: .start(.beginning)), from: bench.open(3))
         bench.settle()
-        #expect(!bench.shard.isMeasuring)
+        #expect(bench.shard.isMeasuring == false)
     }
 
     @Test("of acknowledgements begin with the publish, for each level")

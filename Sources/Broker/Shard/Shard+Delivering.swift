@@ -17,7 +17,8 @@ extension Shard {
                 topics[topic].definition.generation == message.generation
             else { continue }
             deliver(item, message, topic, &turn)
-            if touched.last != topic { touched.append(topic) }
+            let needsFollowUp = !topics[topic].silent.isEmpty || !topics[topic].selective.isEmpty
+            if needsFollowUp, touched.last != topic { touched.append(topic) }
         }
         for topic in touched where topics[ifKnown: topic] != nil {
             sendListCursor(topic, &turn)

@@ -77,6 +77,7 @@ extension Shard {
     }
 
     private mutating func readForRemovals(of tables: Set<TopicName>, _ turn: inout Turn) {
+        guard !tables.isEmpty else { return }
         for name in tables.sorted() { readForRemovals(of: name, &turn) }
     }
 

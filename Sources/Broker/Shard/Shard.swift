@@ -9,6 +9,9 @@ import Model
 /// A subscriber receives the messages of a topic in one of three ways. If it wants every message, it is on the topic's
 /// list of live receivers. If it has filters, the shard checks each message for it. If it has fallen behind, it reads
 /// from the log until it has caught up. It receives every message once in each case.
+///
+/// The properties that the owner reads after every input have mutating getters. For a normal getter, the compiler copies
+/// the whole shard out of its owner, which takes about 5,000 instructions.
 package struct Shard {
     let settings: ShardSettings
     let place: ShardLocation
@@ -129,7 +132,7 @@ package struct Shard {
     }
 
     /// When ``advance(to:into:)`` must be called next.
-    package var nextDeadline: MonotonicTime { agenda.nextDeadline }
+    package var nextDeadline: MonotonicTime { mutating get { agenda.nextDeadline } }
 
     /// How many connections of this loop follow a topic.
     package func subscriberCount(of name: TopicName) -> Int { topics[name]?.followerCount ?? 0 }
@@ -198,10 +201,10 @@ package struct Shard {
     }
 
     /// Whether a reply waits for this node's disk.
-    package var awaitsStorage: Bool { acknowledgements.awaitsStorage }
+    package var awaitsStorage: Bool { mutating get { acknowledgements.awaitsStorage } }
 
     /// Whether a reply or an announcement waits for the disks of a majority of the replicas.
-    package var awaitsReplicas: Bool { acknowledgements.awaitsReplicas }
+    package var awaitsReplicas: Bool { mutating get { acknowledgements.awaitsReplicas } }
 
     /// Called when everything up to this local sequence number is on this node's disk.
     package mutating func durable(through sequence: UInt64, into effects: inout [ShardEffect]) {
@@ -219,7 +222,7 @@ package struct Shard {
     }
 
     /// Whether ``sent(at:)`` must be called to complete latency measurements.
-    package var isMeasuring: Bool { counters.latencies.isPending }
+    package var isMeasuring: Bool { mutating get { counters.latencies.isPending } }
 
     /// Called when everything so far has been written to the sockets.
     package mutating func sent(at now: Now) { counters.latencies.sent(at: now) }

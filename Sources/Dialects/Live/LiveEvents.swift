@@ -14,20 +14,17 @@ enum LiveEvents {
         _ message: Message, of record: Record, _ variant: LiveConversation.Variant, isSnapshot: Bool = false,
         to writer: inout JSONWriter, more: (inout JSONWriter) -> Void = { _ in }
     ) {
-        writer.beginObject()
-        writer.key("type")
-        writer.string("event")
-        writer.key("topic")
+        writer.beginObject(verbatim: #"{"type":"event","topic":"#)
         writer.string(message.topic.text)
         if variant != .compact || message.event != "new-message" {
-            writer.key("event")
+            writer.verbatim(#","event":"#)
             writer.string(message.event)
         }
         if variant != .compact {
-            writer.key("source")
+            writer.verbatim(#","source":"#)
             writer.string(message.source)
         }
-        writer.key("data")
+        writer.verbatim(#","data":"#)
         switch variant {
         case .plain, .compact: writer.raw(data(of: message))
         case .base64: writer.string(base64Encode(data(of: message)))
@@ -42,11 +39,11 @@ enum LiveEvents {
             writer.string(key)
         }
         if !message.publisher.isEmpty {
-            writer.key("user")
+            writer.verbatim(#","user":"#)
             writer.string(message.publisher)
         }
         if let messageID = message.messageID {
-            writer.key("messageId")
+            writer.verbatim(#","messageId":"#)
             writer.string(messageID)
         }
         if let row = message.row {
@@ -85,14 +82,14 @@ enum LiveEvents {
         writer.key("id")
         writer.string(upTo: MessageIdentifier.length) { MessageIdentifier.write(partition.origin, time, to: $0) }
         writeOffset(partition, offset, to: &writer)
-        writer.key("timestamp")
+        writer.verbatim(#","timestamp":"#)
         writer.string(upTo: Timestamp.limit) { Timestamp.write(time.wall, to: $0) }
     }
 
     private static func writeOffset(_ partition: Partition, _ offset: UInt64, to writer: inout JSONWriter) {
-        writer.key("partition")
+        writer.verbatim(#","partition":"#)
         writer.string(upTo: Partition.textLimit) { partition.write(to: $0) }
-        writer.key("offset")
+        writer.verbatim(#","offset":"#)
         writer.unsigned(offset)
     }
 }

@@ -34,17 +34,16 @@ enum LiveReplies {
     }
 
     private static func responseStart(_ reference: RequestReference, isOK: Bool) -> JSONWriter {
-        var writer = JSONWriter()
-        writer.beginObject()
-        writer.key("type")
+        var writer = JSONWriter(reservingCapacity: 256)
+        writer.beginObject(verbatim: #"{"type":"#)
         writer.string("response")
         if let id = reference.id {
-            writer.key("id")
+            writer.verbatim(#","id":"#)
             writer.raw(id)
         }
-        writer.key("method")
+        writer.verbatim(#","method":"#)
         writer.string(reference.method)
-        writer.key("ok")
+        writer.verbatim(#","ok":"#)
         writer.bool(isOK)
         return writer
     }

@@ -1,6 +1,9 @@
 /// The segments of a log, from the oldest to the newest. The newest one is active: it receives appends.
 package struct Segments: Sendable {
-    private var byNumber: [UInt32: Segment] = [:]
+    /// All segments, from the oldest to the newest.
+    package private(set) var all: [Segment] = []
+    /// The index of each segment in `all`, by its number.
+    private var indexes: [UInt32: Int] = [:]
     /// The numbers of all segments. Later segments have higher numbers and higher sequences.
     package private(set) var order: [UInt32] = []
     /// The number that the next segment gets.
@@ -11,7 +14,7 @@ package struct Segments: Sendable {
     package init() {}
 
     /// The segment that receives appends; nil if there is no segment.
-    package var active: Segment? { order.last.map { self[$0] } }
+    package var active: Segment? { all.last }
 
     /// The number of the active segment. There must be one.
     var activeNumber: UInt32 { order[order.count - 1] }
@@ -19,19 +22,21 @@ package struct Segments: Sendable {
     /// The end of the active segment.
     package var end: LogLocation { active.map { LogLocation(segment: $0.firstSequence, length: $0.size) } ?? .start }
 
-    /// All segments, from the oldest to the newest.
-    package var all: [Segment] { order.map { self[$0] } }
-
     /// A segment that exists.
     package subscript(number: UInt32) -> Segment {
-        get { byNumber[number]! }
-        _modify { yield &byNumber[number]! }
+        get { all[index(of: number)!] }
+        _modify { yield &all[index(of: number)!] }
     }
 
     /// The segment with this number; nil if it was deleted.
-    package func find(_ number: UInt32) -> Segment? { byNumber[number] }
+    package func find(_ number: UInt32) -> Segment? { index(of: number).map { all[$0] } }
 
-    package func contains(_ number: UInt32) -> Bool { byNumber[number] != nil }
+    package func contains(_ number: UInt32) -> Bool { index(of: number) != nil }
+
+    private func index(of number: UInt32) -> Int? {
+        // Every append uses the active segment.
+        order.last == number ? order.count - 1 : indexes[number]
+    }
 
     /// Adds an active segment.
     package mutating func append(firstSequence: UInt64, size: Int) {
@@ -40,20 +45,22 @@ package struct Segments: Sendable {
 
     /// Adds an active segment that has the number ``nextNumber``.
     mutating func append(_ segment: Segment) {
-        byNumber[segment.number] = segment
+        indexes[segment.number] = all.count
+        all.append(segment)
         order.append(segment.number)
         nextNumber = segment.number + 1
     }
 
     package mutating func remove(_ number: UInt32) {
         if order.last == number { isTailDirty = false }
-        byNumber[number] = nil
+        all.removeAll { $0.number == number }
         order.removeAll { $0 == number }
+        indexes = Dictionary(uniqueKeysWithValues: zip(order, 0...))
     }
 
     /// Subtracts a message that is no longer retained. Does nothing if the segment was deleted.
     package mutating func subtractLiveBytes(_ size: Int, from number: UInt32) {
-        byNumber[number]?.liveBytes -= size
+        if let index = index(of: number) { all[index].liveBytes -= size }
     }
 
     /// Must be called when an append to the active segment has failed.

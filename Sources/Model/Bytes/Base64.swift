@@ -28,23 +28,27 @@ package struct Base64URLEncoder {
     private static let alphabet: StaticString = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"
     private let text: UnsafeMutableBufferPointer<UInt8>
     private var count = 0
-    private var bits: UInt32 = 0
-    private var held: UInt32 = 0
+    private var bits: UInt64 = 0
+    private var held: UInt64 = 0
 
     package init(_ text: UnsafeMutableBufferPointer<UInt8>) { self.text = text }
 
-    mutating func append(_ byte: UInt8) {
-        bits = bits << 8 | UInt32(byte)
-        held += 8
+    mutating func append(_ byte: UInt8) { append(UInt32(byte), width: 8) }
+
+    @inline(__always)
+    private mutating func append(_ value: UInt32, width: UInt64) {
+        bits = bits &<< width | UInt64(value)
+        held += width
         while held >= 6 {
             held -= 6
-            write(bits >> held)
+            write(bits &>> held)
         }
     }
 
     /// Appends eight bytes, most significant first.
     package mutating func append(_ word: UInt64) {
-        for shift in stride(from: UInt64(56), through: 0, by: -8) { append(UInt8(truncatingIfNeeded: word >> shift)) }
+        append(UInt32(truncatingIfNeeded: word >> 32), width: 32)
+        append(UInt32(truncatingIfNeeded: word), width: 32)
     }
 
     /// Writes the remaining bits. Returns the number of characters written.
@@ -54,7 +58,7 @@ package struct Base64URLEncoder {
         return count
     }
 
-    private mutating func write(_ bits: UInt32) {
+    private mutating func write(_ bits: UInt64) {
         text.initializeElement(at: count, to: Self.alphabet.utf8Start[Int(bits & 63)])
         count += 1
     }

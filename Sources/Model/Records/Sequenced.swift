@@ -94,7 +94,7 @@ package struct Draft: Sendable {
         self.needsOwnRecord = needsOwnRecord
         self.isAwaited = isAwaited
         self.row = row
-        repeatKey = RepeatKey(self)
+        if messageID != nil { repeatKey = RepeatKey(self) }
     }
 
     /// Whether the message deletes a table row.

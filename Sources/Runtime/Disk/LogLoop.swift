@@ -1,3 +1,4 @@
+import DequeModule
 import Journal
 import Model
 
@@ -8,7 +9,7 @@ struct LogLoop: ~Copyable {
     let clocks: @Sendable () -> Now
     let notify: @Sendable (LogThread.Notice) -> Void
     /// Sequenced records that are not written yet.
-    private var pending: ArraySlice<Sequenced> = []
+    private var pending = Deque<Sequenced>()
     private var reads = ReadQueue()
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
     var scrubAt: MonotonicTime
@@ -213,7 +214,7 @@ struct LogLoop: ~Copyable {
                 return
             }
             scheduleSync(of: batch)
-            pending = pending[end...]
+            pending.removeFirst(batch.count)
             written(cost)
         }
         pending = []

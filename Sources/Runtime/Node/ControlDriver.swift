@@ -74,7 +74,8 @@ package final class ControlDriver: Sendable {
         }
     }
 
-    private struct Core {
+    /// A class, so that reading one property does not copy the control plane.
+    private final class Core {
         var plane: ControlPlane
         let ledger: PeerLedger
         var host: (any ControlPlaneHost)?
@@ -84,12 +85,19 @@ package final class ControlDriver: Sendable {
         let clock: @Sendable () -> Now
         let logger: Logger
 
-        mutating func handle(_ input: ControlPlane.Input, at now: MonotonicTime) {
+        init(plane: ControlPlane, ledger: PeerLedger, clock: @escaping @Sendable () -> Now, logger: Logger) {
+            self.plane = plane
+            self.ledger = ledger
+            self.clock = clock
+            self.logger = logger
+        }
+
+        func handle(_ input: ControlPlane.Input, at now: MonotonicTime) {
             plane.handle(input, at: now, ledger: ledger, into: &effects)
         }
 
-        mutating func takeEffects() -> [ControlPlane.Effect] {
-            defer { effects.removeAll(keepingCapacity: true) }
+        func takeEffects() -> [ControlPlane.Effect] {
+            defer { effects = [] }
             return effects
         }
     }

@@ -28,7 +28,8 @@ package struct HeaderFields: Equatable, Sendable {
 
     /// Whether a list such as `Connection: keep-alive, Upgrade` contains `token`, ignoring case.
     package func list(_ name: String, contains token: String) -> Bool {
-        list(name).contains { isEqualIgnoringCase($0, token) }
+        if let first = self[name], isEqualIgnoringCase(first, token) { return true }
+        return list(name).contains { isEqualIgnoringCase($0, token) }
     }
 }
 
@@ -37,7 +38,8 @@ func isDigit(_ byte: UInt8) -> Bool { (0x30...0x39).contains(byte) }
 /// Whether two names are equal, ignoring the case of ASCII letters.
 func isEqualIgnoringCase(_ left: String, _ right: String) -> Bool {
     func lowered(_ byte: UInt8) -> UInt8 { (0x41...0x5A).contains(byte) ? byte | 0x20 : byte }
-    return left.utf8.count == right.utf8.count && zip(left.utf8, right.utf8).allSatisfy { lowered($0) == lowered($1) }
+    guard left.utf8.count == right.utf8.count else { return false }
+    return left.utf8.elementsEqual(right.utf8) { lowered($0) == lowered($1) }
 }
 
 /// Returns a text without spaces and tabs at both ends.

@@ -38,7 +38,7 @@ struct BatchWriter {
             let length = CRC32C.checksum(UnsafeRawBufferPointer(rebasing: all[start..<start + 4]))
             return CRC32C.checksum(UnsafeRawBufferPointer(rebasing: all[(start + 8)...]), after: length)
         }
-        for (index, byte) in checksum.bigEndianBytes.enumerated() { bytes[start + 4 + index] = byte }
+        bytes.withUnsafeMutableBytes { $0.storeBytes(of: checksum.bigEndian, toByteOffset: start + 4, as: UInt32.self) }
         frames.append(Frame(sequence: sequence, position: start, size: bytes.count - start))
     }
 
@@ -54,14 +54,5 @@ struct BatchWriter {
         header.append(integer: CRC32C.checksum(header))
         for (index, byte) in header.enumerated() { bytes[index] = byte }
         return bytes
-    }
-}
-
-extension UInt32 {
-    fileprivate var bigEndianBytes: [UInt8] {
-        [
-            UInt8(truncatingIfNeeded: self >> 24), UInt8(truncatingIfNeeded: self >> 16),
-            UInt8(truncatingIfNeeded: self >> 8), UInt8(truncatingIfNeeded: self),
-        ]
     }
 }
