@@ -4,8 +4,10 @@ ratios to a send() loop in C."""
 import argparse
 import json
 import os
+import shutil
 import statistics
 import subprocess
+from functools import partial
 
 from servers import BINARY, Mosquitto, Nats, Nchan, Roost, SendLoop
 
@@ -33,28 +35,27 @@ def cores():
     return (allowed[0], allowed[1]) if len(allowed) > 1 else (None, None)
 
 
-def bench(server, arguments, client_core):
+def bench(arguments, server):
     """Runs the load once. Returns its report."""
-    pinned = ["taskset", "-c", str(client_core)] if client_core is not None else []
-    command = [*pinned, str(BINARY), "bench", *arguments, *server.bench_flags(), "--json"]
+    command = [str(BINARY), "bench", *map(str, arguments), *server.bench_flags(), "--json"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     if not done.stdout.strip():
-        raise RuntimeError(f"{server.name}: {done.stderr.strip()}")
+        raise RuntimeError(done.stderr.strip())
     report = json.loads(done.stdout)
     report["complaint"] = done.stderr.strip().removeprefix("roost: ") if done.returncode else ""
     return report
 
 
-def measure(servers, arguments, rounds, client_core):
-    """Runs the load for several rounds, with all servers in turn. Returns the reports by server name."""
+def measure(servers, load, rounds):
+    """Calls `load(server)` for several rounds, with all servers in turn. Returns the reports by server name."""
     reports = {server.name: [] for server in servers}
     for _ in range(rounds):
         for server in servers:
             try:
                 with server:
-                    reports[server.name].append(bench(server, arguments, client_core))
-            except RuntimeError as error:
-                print(f"  note: {error}", flush=True)
+                    reports[server.name].append(load(server))
+            except (RuntimeError, OSError) as error:
+                print(f"  note: {server.name}: {error}", flush=True)
     return reports
 
 
@@ -110,28 +111,33 @@ def show_idle(reports):
     show(rows)
 
 
-def main():
-    parser = argparse.ArgumentParser(prog="Tools/bench")
-    parser.add_argument("part", nargs="?", default="all", choices=["all", "quick"])
-    parser.add_argument(
-        "--rounds", type=int,
-        help="rounds of each load (default 3, quick 2); a fixed rate runs three times as many unless quick",
-    )  # fmt: skip
-    parser.add_argument("--seconds", type=float, help="duration of each measurement in seconds (default 2, quick 1)")
+def executable(path):
+    if not shutil.which(path):
+        raise argparse.ArgumentTypeError(f"{path} is not a program")
+    return path
+
+
+def add_server_options(parser):
     parser.add_argument("--only", help="only servers whose names contain one of these words, separated by commas")
-    parser.add_argument("--scenario", help="only loads whose names contain this text; `idle` for the idle connections")
-    options = parser.parse_args()
-    quick = options.part == "quick"
-    rounds = options.rounds or (2 if quick else 3)
-    seconds = options.seconds or (1 if quick else 2)
-    rate_times = 1 if quick else RATE_ROUNDS
+    parser.add_argument("--baseline", type=executable, metavar="PATH", help="a second roost program to compare with")
+
+
+def prepare_servers(options, has_deliveries=True):
+    """Returns the selected servers that can run here. Moves this process and its clients to a core of their own."""
     server_core, client_core = cores()
     if server_core is None:
         print("note: there is only one core, so the client slows down the server")
-    candidates = [
-        Roost(server_core), Roost(server_core, "memory"), SendLoop(server_core),
-        SendLoop(server_core, extra=ENVELOPE), Mosquitto(server_core), Nchan(server_core), Nats(server_core),
-    ]  # fmt: skip
+    else:
+        os.sched_setaffinity(0, {client_core})
+    candidates = []
+    for durability in ("disk", "memory"):
+        candidates.append(Roost(server_core, durability))
+        if options.baseline:
+            candidates.append(Roost(server_core, durability, options.baseline, "roost baseline"))
+    candidates.append(SendLoop(server_core))
+    if has_deliveries:
+        candidates.append(SendLoop(server_core, extra=ENVELOPE))
+    candidates += [Mosquitto(server_core), Nchan(server_core), Nats(server_core)]
     servers = []
     for server in candidates:
         if options.only and not any(word in server.name for word in options.only.split(",")):
@@ -142,6 +148,25 @@ def main():
             continue
         print(f"{server.name} {server.version()}".rstrip())
         servers.append(server)
+    return servers
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="Tools/bench")
+    parser.add_argument("part", nargs="?", default="all", choices=["all", "quick"])
+    parser.add_argument(
+        "--rounds", type=int,
+        help="rounds of each load (default 3, quick 2); a fixed rate runs three times as many unless quick",
+    )  # fmt: skip
+    parser.add_argument("--seconds", type=float, help="duration of each measurement in seconds (default 2, quick 1)")
+    add_server_options(parser)
+    parser.add_argument("--scenario", help="only loads whose names contain this text; `idle` for the idle connections")
+    options = parser.parse_args()
+    quick = options.part == "quick"
+    rounds = options.rounds or (2 if quick else 3)
+    seconds = options.seconds or (1 if quick else 2)
+    rate_times = 1 if quick else RATE_ROUNDS
+    servers = prepare_servers(options)
     print(
         f"128-byte messages over WebSocket, {rounds} rounds in turn ({rounds * rate_times} for a rate), medians; in "
         "parentheses the ratio to the loop in C.\n"
@@ -153,13 +178,14 @@ def main():
         if (options.scenario and options.scenario not in title) or (quick and not is_quick):
             continue
         times = rate_times if title == RATE else 1
-        show_load(title, measure(servers, [*arguments, *load], rounds * times, client_core))
+        show_load(title, measure(servers, partial(bench, [*arguments, *load]), rounds * times))
     if (options.scenario or "idle") in IDLE:
         count = "2000" if quick else "10000"
         idle = ["idle", "--subscribers", count, "--seconds", "0.5", "--at-once", "128"]
         if quick:
             print("(quick: 2,000 connections)")
-        show_idle(measure(servers, idle, 1, client_core))
+        show_idle(measure(servers, partial(bench, idle), 1))
 
 
-main()
+if __name__ == "__main__":
+    main()

@@ -1,18 +1,21 @@
 """The servers that Tools/bench compares. Each runs on one core without stored data, and is stopped after each
 measurement."""
 
+import os
 import re
 import shutil
 import subprocess
 import sys
 import tempfile
 import time
+import urllib.request
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(ROOT / "Tests" / "EndToEnd"))
 
 from cluster import BINARY, free_port  # noqa: E402
+from publishers import LivePublisher, MQTTPublisher, NatsPublisher, NchanPublisher, PlainPublisher  # noqa: E402
 
 READY_LIMIT = 60
 NCHAN_MODULE = Path("/usr/lib/nginx/modules/ngx_nchan_module.so")
@@ -24,11 +27,17 @@ class Server:
     name = "?"
     #: The arguments of `roost bench` for this server, besides its address.
     flags = ()
+    #: The client for loads without subscribers.
+    publisher = None
+    #: Whether the server can retain any number of messages of one topic.
+    has_history = True
 
     def __init__(self, core):
         self.core = core
         self.port = free_port()
         self.process = None
+        #: Whether the load needs messages to be retained. Set it before the server starts.
+        self.retains = False
 
     def missing(self):
         """The reason why the server cannot run here, or None."""
@@ -50,7 +59,7 @@ class Server:
                 stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT,
             )  # fmt: skip
         deadline = time.monotonic() + READY_LIMIT
-        while not self._listens():
+        while not self._is_ready():
             if self.process.poll() is not None or time.monotonic() > deadline:
                 words = (folder / "log").read_text(errors="replace")[-2000:]
                 self.__exit__()
@@ -67,7 +76,7 @@ class Server:
             self.process.wait()
         self._folder.cleanup()
 
-    def _listens(self):
+    def _is_ready(self):
         """Whether a process listens on the port, at any address."""
         lines = [line.split() for name in ("tcp", "tcp6") for line in Path("/proc/net", name).read_text().splitlines()]
         return any(line[1].endswith(f":{self.port:04X}") and line[3] == "0A" for line in lines[1:])
@@ -77,6 +86,20 @@ class Server:
         pid = self.process.pid
         children = Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
         return [pid, *map(int, children)]
+
+    def cpu_seconds(self):
+        """The CPU time so far, also of threads that have ended."""
+        # This is how clock_getcpuclockid(3) computes the id of a process's clock. Python lacks this function.
+        return sum(time.clock_gettime(~pid << 3 | 2) for pid in self.pids())
+
+    def user_seconds(self):
+        """The part of the CPU time that was spent outside the kernel, in steps of one clock tick."""
+        ticks = sum(int(Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()[11]) for pid in self.pids())
+        return ticks / os.sysconf("SC_CLK_TCK")
+
+    def resident_bytes(self):
+        pages = sum(int(Path(f"/proc/{pid}/statm").read_text().split()[1]) for pid in self.pids())
+        return pages * os.sysconf("SC_PAGE_SIZE")
 
     def bench_flags(self):
         flags = ["--url", f"ws://127.0.0.1:{self.port}", *self.flags]
@@ -93,16 +116,20 @@ def first_match(pattern, *command):
 
 
 class Roost(Server):
-    def __init__(self, core, durability="disk"):
+    publisher = LivePublisher
+
+    def __init__(self, core, durability="disk", program=BINARY, name="roost"):
         super().__init__(core)
         self.durability = durability
-        self.name = "roost" if durability == "disk" else f"roost, {durability} topic"
+        self.program = program
+        self.has_history = durability == "disk"
+        self.name = name if durability == "disk" else f"{name}, {durability} topic"
         self.flags = ("--durability", durability)
 
     def missing(self):
         if self.durability == "disk":
             return None
-        with Roost(self.core) as server:
+        with Roost(self.core, program=self.program) as server:
             done = subprocess.run(
                 [str(BINARY), "bench", "idle", "--subscribers", "1", "--seconds", "0.1", *server.bench_flags(),
                  *self.flags],
@@ -111,12 +138,20 @@ class Roost(Server):
         return None if done.returncode == 0 else done.stderr.strip().removeprefix("roost: ")
 
     def version(self):
-        return first_match(r"(\S+)\s*$", str(BINARY), "--version")
+        return first_match(r"(\S+)\s*$", str(self.program), "--version")
+
+    def _is_ready(self):
+        """A node listens before it accepts clients."""
+        try:
+            with urllib.request.urlopen(f"http://127.0.0.1:{self.port}/readyz", timeout=READY_LIMIT):
+                return True
+        except OSError:
+            return False
 
     def command(self, folder):
         front, gossip, bus = self.port, free_port(), free_port()
         return [
-            BINARY, "serve", "--data", folder / "data", "--listen", f"127.0.0.1:{front}",
+            self.program, "serve", "--data", folder / "data", "--listen", f"127.0.0.1:{front}",
             "--gossip", f"127.0.0.1:{gossip}", "--bus", f"127.0.0.1:{bus}", "--log-level", "error",
             "--limits-upgrades-per-second", "0",
         ]  # fmt: skip
@@ -126,8 +161,9 @@ class SendLoop(Server):
     """The simple send(2) loop in C, which Tools/bench has compiled."""
 
     name = "send() loop in C"
-    flags = ("--protocol", "plain", "--publish-path", "/pub", "--subscribe-path", "/sub")
-    program = ROOT / ".build/sendloop"
+    flags = ("--protocol", "plain", "--publish-path", "/pub/{topic}", "--subscribe-path", "/sub/{topic}")
+    publisher = PlainPublisher
+    program = Path(os.environ.get("SENDLOOP_BINARY", ROOT / ".build/sendloop"))
 
     def __init__(self, core, extra=0):
         super().__init__(core)
@@ -145,6 +181,8 @@ class SendLoop(Server):
 class Mosquitto(Server):
     name = "mosquitto"
     flags = ("--protocol", "mqtt")
+    publisher = MQTTPublisher
+    has_history = False
 
     def missing(self):
         return None if self._program() else "mosquitto is not installed"
@@ -169,6 +207,7 @@ class Mosquitto(Server):
 class Nchan(Server):
     name = "nginx with nchan"
     flags = ("--protocol", "plain", "--publish-path", "/pub/{topic}", "--subscribe-path", "/sub/{topic}")
+    publisher = NchanPublisher
 
     def missing(self):
         if not self._program():
@@ -185,14 +224,15 @@ class Nchan(Server):
 
     def command(self, folder):
         location = "location ~ ^/{0}/(.+)$ {{ nchan_{1} websocket; nchan_channel_id $1; {2} }}"
+        memory, length = ("4096M", 100_000_000) if self.retains else ("256M", 100)
         (folder / "nginx.conf").write_text(
             f"load_module {NCHAN_MODULE};\nuser root;\nworker_processes 1;\nworker_rlimit_nofile 20000;\ndaemon off;\n"
             f"pid {folder}/pid;\nerror_log stderr error;\nevents {{ worker_connections 19000; }}\n"
-            f"http {{ access_log off; nchan_shared_memory_size 256M;\nserver {{ listen 127.0.0.1:{self.port} "
+            f"http {{ access_log off; nchan_shared_memory_size {memory};\nserver {{ listen 127.0.0.1:{self.port} "
             "backlog=4096;\n"
             + location.format("sub", "subscriber", "nchan_subscriber_first_message newest;")
             + "\n"
-            + location.format("pub", "publisher", "nchan_message_buffer_length 100;")
+            + location.format("pub", "publisher", f"nchan_message_buffer_length {length};")
             + "\n} }\n"
         )
         return [self._program(), "-p", folder, "-c", folder / "nginx.conf"]
@@ -201,6 +241,7 @@ class Nchan(Server):
 class Nats(Server):
     name = "nats-server"
     flags = ("--protocol", "nats")
+    publisher = NatsPublisher
     program = ROOT / ".build/peers/bin/nats-server"
 
     def missing(self):
@@ -214,4 +255,5 @@ class Nats(Server):
             f'listen: "127.0.0.1:{free_port()}"\nping_interval: "10m"\nmax_connections: 19000\n'
             f'websocket {{ listen: "127.0.0.1:{self.port}", no_tls: true, compression: false }}\n'
         )
-        return [self.program, "-c", folder / "nats.conf"]
+        jetstream = ["--jetstream", "--store_dir", folder] if self.retains else []
+        return [self.program, "-c", folder / "nats.conf", *jetstream]

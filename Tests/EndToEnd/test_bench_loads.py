@@ -1,0 +1,60 @@
+"""The loads of Tools/bench run against a node and the reference in C. The measured values are not checked."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+
+import pytest
+from cluster import BINARY, FOLDER, LIMIT, ROOT
+
+BENCH = ROOT / "Tools/lib/bench"
+DISK, MEMORY, LOOP = "roost", "roost, memory topic", "send() loop in C"
+
+pytestmark = pytest.mark.skipif(not shutil.which("cc"), reason="the reference needs a C compiler (cc)")
+
+
+@pytest.fixture(scope="module")
+def measured(tmp_path_factory):
+    """A function that runs a load, and returns the names of the rows that have only numbers: no gap and no error."""
+    reference = tmp_path_factory.mktemp("bench") / "sendloop"
+    subprocess.run(["cc", "-O2", "-o", reference, BENCH / "sendloop.c", "-lcrypto"], check=True)
+
+    def run(*arguments):
+        done = subprocess.run(
+            [sys.executable, BENCH / "loads.py", *arguments, "--rounds", "1", "--only", "roost,loop in C"],
+            env={**os.environ, "SENDLOOP_BINARY": str(reference), "TMPDIR": FOLDER},
+            stdout=subprocess.PIPE, text=True, timeout=LIMIT, check=True,
+        )  # fmt: skip
+        print(done.stdout)
+        return re.findall(r"^  (\S.*?)  +-?\d[-\d.,() ]*$", done.stdout, re.MULTILINE)
+
+    return run
+
+
+@pytest.mark.parametrize(
+    "load",
+    [
+        "rooms --rooms 5 --members 3 --seconds 0.3",
+        "publish --in-flight 4 --seconds 0.1",
+        "connect --connections 20",
+        "storm --connections 20",
+    ],
+)
+def test_a_load_measures_both_kinds_of_topics_and_the_reference(measured, load):
+    assert measured(*load.split()) == [DISK, MEMORY, LOOP]
+
+
+def test_history_memory_measures_messages_and_then_topics(measured):
+    rows = measured("history-memory", "--messages", "450", "--topics", "20", "--seconds", "0.1")
+    assert rows == [DISK, LOOP] + [DISK, MEMORY, LOOP]
+
+
+def test_a_baseline_runs_the_second_program(measured, tmp_path):
+    baseline, calls = tmp_path / "baseline", tmp_path / "calls"
+    baseline.write_text(f'#!/bin/sh\necho "$1" >>"{calls}"\nexec "{BINARY}" "$@"\n')
+    baseline.chmod(0o755)
+    rows = measured("storm", "--connections", "2", "--baseline", baseline)
+    assert rows == [DISK, "roost baseline", MEMORY, "roost baseline, memory topic", LOOP]
+    assert "serve" in calls.read_text().split()

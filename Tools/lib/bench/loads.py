@@ -1,0 +1,213 @@
+"""The loads of a chat service: many small rooms, publishes, new connections, and history. Each load runs on every
+server in turn. Prints medians, and ratios to the send() loop in C."""
+
+import argparse
+import subprocess
+import time
+from functools import partial
+from operator import itemgetter
+
+from compare import add_server_options, bench, cell, measure, median, prepare_servers, show, show_load
+from servers import BINARY, SendLoop
+
+#: The number of requests in one write while a server is filled with messages or topics.
+BATCH = 200
+#: The load runs for this share of its time or its messages before the measurement starts.
+WARM_UP = 0.25
+#: The number of connections that are being opened at the same time.
+AT_ONCE = 128
+
+
+def show_figures(title, reports, ratios=()):
+    """Prints a table of reports that map column names to numbers. The columns in `ratios` also have their ratio."""
+    columns = next((list(runs[0]) for runs in reports.values() if runs), [])
+    base = {column: median(reports.get(SendLoop.name), itemgetter(column)) for column in ratios}
+    rows = [[title, *columns]]
+    for server, runs in reports.items():
+        values = {column: median(runs, itemgetter(column)) for column in columns}
+        cells = [cell(value, base.get(name), 0 if isinstance(value, int) else 2) for name, value in values.items()]
+        rows.append([server, *cells])
+    show(rows)
+
+
+class CPUTimer:
+    """Measures a server's CPU time from now on."""
+
+    def __init__(self, server):
+        self._server = server
+        self._total, self._user = server.cpu_seconds(), server.user_seconds()
+
+    def per(self, count):
+        return {
+            "CPU µs each": (self._server.cpu_seconds() - self._total) * 1e6 / count,
+            "user µs each": (self._server.user_seconds() - self._user) * 1e6 / count,
+        }
+
+
+def rooms(servers, options):
+    # nchan and the loop in C need a publisher for each room. All servers get as many, so that they read equally often.
+    arguments = [
+        "rooms", "--topics", options.rooms, "--per-topic", options.members, "--publishers", options.rooms,
+        "--in-flight", options.in_flight, "--seconds", options.seconds, "--warm-up", options.seconds * WARM_UP,
+    ]  # fmt: skip
+    title = f"{options.rooms:,} rooms of {options.members:,}, {options.in_flight:,} in flight"
+    show_load(title, measure(servers, partial(bench, arguments), options.rounds))
+
+
+def publish(servers, options):
+    for in_flight in [options.in_flight] if options.in_flight else [1, 16]:
+        reports = measure(servers, partial(cost_of_publish, in_flight, options.seconds), options.rounds)
+        show_figures(f"no subscriber, {in_flight:,} in flight", reports, ["CPU µs each"])
+
+
+def cost_of_publish(in_flight, seconds, server):
+    def publish_for(duration):
+        end, count = time.monotonic() + duration, 0
+        while not count or time.monotonic() < end:
+            publisher.publish(["room"], in_flight)
+            count += in_flight
+        return count
+
+    with server.publisher(server) as publisher:
+        publisher.create(["room"])
+        publish_for(seconds * WARM_UP)
+        timer, began = CPUTimer(server), time.monotonic()
+        count = publish_for(seconds)
+        return {**timer.per(count), "messages/s": round(count / (time.monotonic() - began))}
+
+
+def connect(servers, options):
+    reports = measure(servers, partial(cost_of_connect, options.connections), options.rounds)
+    show_figures(f"{options.connections:,} clients connect and subscribe", reports, ["CPU µs each"])
+
+
+def cost_of_connect(count, server):
+    command = [BINARY, "bench", "idle", "--subscribers", count, "--at-once", AT_ONCE, "--seconds", 0.5]
+    command = [*map(str, command), *server.bench_flags()]
+    timer, resident = CPUTimer(server), server.resident_bytes()
+    with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as client:
+        # The client prints its first line when all are subscribed, and then waits. So closing is not measured.
+        client.stdout.readline()
+        figures = {**timer.per(count), "bytes each": (server.resident_bytes() - resident) // count}
+        _, errors = client.communicate()
+    if client.returncode:
+        raise RuntimeError(errors.strip())
+    return figures
+
+
+def storm(servers, options):
+    reports = measure(servers, partial(time_to_reconnect, options.connections), options.rounds)
+    show_figures(f"{options.connections:,} clients reconnect", reports, ["ms for all"])
+
+
+def time_to_reconnect(count, server):
+    report = bench(["storm", "--subscribers", count, "--rounds", 2, "--at-once", AT_ONCE], server)
+    if report["complaint"]:
+        raise RuntimeError(report["complaint"])
+    reconnect = report["openings"][-1]
+    return {
+        "ms for all": reconnect["seconds"] * 1e3,
+        "p50 ms": reconnect["latency"]["p50"] / 1e3,
+        "p99 ms": reconnect["latency"]["p99"] / 1e3,
+        "refused": report["turnedAway"],
+    }
+
+
+def history_memory(servers, options):
+    for server in servers:
+        server.retains = True
+    if options.messages:
+        load = partial(cost_of_messages, options.messages, options.seconds)
+        reports = measure([server for server in servers if server.has_history], load, options.rounds)
+        # The loop in C needs no memory for a message, so there is no ratio.
+        show_figures(f"{options.messages:,} more messages in one topic", reports)
+    if options.topics:
+        reports = measure(servers, partial(cost_of_topics, options.topics, options.seconds), options.rounds)
+        show_figures(f"{options.topics:,} topics with one message", reports, ["bytes each"])
+
+
+def batches(count):
+    return (range(first, min(first + BATCH, count)) for first in range(0, count, BATCH))
+
+
+def growth(server, before, count):
+    after = server.resident_bytes()
+    return {"bytes each": (after - before) / count, "MiB before": before / 2**20, "MiB after": after / 2**20}
+
+
+def cost_of_messages(count, seconds, server):
+    def fill(messages):
+        for batch in batches(messages):
+            publisher.publish(["room"], len(batch))
+        time.sleep(seconds * WARM_UP)
+
+    with server.publisher(server) as publisher:
+        publisher.create(["room"])
+        # The first messages fill buffers and caches, whose size does not depend on the history.
+        first = int(count * WARM_UP)
+        fill(first)
+        before = server.resident_bytes()
+        fill(count)
+        figures = growth(server, before, count)
+        publisher.check_retained("room", first + count)
+    return figures
+
+
+def cost_of_topics(count, seconds, server):
+    with server.publisher(server) as publisher:
+        publisher.create(["room"])
+        publisher.publish(["room"])
+        before = server.resident_bytes()
+        for batch in batches(count):
+            topics = [f"room-{number}" for number in batch]
+            publisher.create(topics)
+            publisher.publish(topics)
+    time.sleep(seconds * WARM_UP)
+    used, began = server.cpu_seconds(), time.monotonic()
+    time.sleep(seconds)
+    idle = (server.cpu_seconds() - used) / (time.monotonic() - began)
+    return {**growth(server, before, count), "idle, % of a core": idle * 100}
+
+
+def parse_options():
+    parser = argparse.ArgumentParser(prog="Tools/bench")
+    commands = parser.add_subparsers(required=True)
+
+    def add(load):
+        name = load.__name__.replace("_", "-")
+        command = commands.add_parser(name, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+        command.set_defaults(load=load)
+        command.add_argument("--rounds", type=int, default=3, help="measurements of each server")
+        add_server_options(command)
+        return command
+
+    command = add(rooms)
+    command.add_argument("--rooms", type=int, default=100, help="number of rooms, at most 1,024")
+    command.add_argument("--members", type=int, default=10, help="subscribers of each room")
+    command.add_argument("--in-flight", type=int, default=4, help="messages in flight in all rooms together")
+    command.add_argument("--seconds", type=float, default=2, help="duration of each measurement")
+    command = add(publish)
+    command.add_argument("--in-flight", type=int, help="messages in each write, instead of 1 and then 16")
+    command.add_argument("--seconds", type=float, default=2, help="duration of each measurement")
+    for load in (connect, storm):
+        add(load).add_argument("--connections", type=int, default=10_000, help="number of clients")
+    command = add(history_memory)
+    command.add_argument("--messages", type=int, default=1_000_000, help="retained messages; 0 skips this part")
+    command.add_argument("--topics", type=int, default=100_000, help="number of topics; 0 skips this part")
+    # A node applies retention every 10 s, and the idle time must include this work.
+    command.add_argument("--seconds", type=float, default=10, help="how long to measure the idle server")
+    return parser.parse_args()
+
+
+def main():
+    options = parse_options()
+    servers = prepare_servers(options, has_deliveries=options.load is rooms)
+    print(
+        f"128-byte messages over WebSocket, medians of {options.rounds}; in parentheses the ratio to the loop in C.\n",
+        flush=True,
+    )
+    options.load(servers, options)
+
+
+if __name__ == "__main__":
+    main()
