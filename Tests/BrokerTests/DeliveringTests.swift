@@ -138,7 +138,7 @@ struct DeliveringTests {
         var effects: [ShardEffect] = []
         bench.shard.deliver(bench.ledger.drainMailbox(), at: bench.now, into: &effects)
         #expect(effects.count == 1)
-        #expect(bench.shard.counters.delivered == 100)
+        #expect(bench.shard.counters[.delivered] == 100)
     }
 
     @Test("to a congested connection comes from the log, in pages, and joins the list again when level")

@@ -32,7 +32,7 @@ struct MeteringTests {
         bench.wait(.milliseconds(1))
         #expect(bench.lines(client) == ["released"])
         #expect(say(1, bench, client) == ["held"], "the same excess: it was told already")
-        #expect(bench.shard.counters.holds == 2)
+        #expect(bench.shard.counters[.holds] == 2)
     }
 
     @Test("is told again once it has been calm for a quarter of a second, and only then")
@@ -63,7 +63,7 @@ struct MeteringTests {
         #expect(bench.closes == [])
         bench.wait(.milliseconds(10))
         #expect(bench.closes == ["1008 RATE_LIMIT_EXCEEDED: more than 100 requests a second for 10 s"])
-        #expect(bench.shard.counters.excesses == 1)
+        #expect(bench.shard.counters[.excesses] == 1)
     }
 
     @Test("is not closed for bursts with calm between them")
@@ -76,7 +76,7 @@ struct MeteringTests {
             bench.wait(.seconds(1))
             #expect(bench.lines(client).filter { $0 == "released" }.count == 1)
         }
-        #expect(bench.closes == [] && bench.shard.counters.holds == 20)
+        #expect(bench.closes == [] && bench.shard.counters[.holds] == 20)
     }
 
     @Test("shares no budget with others, and is forgotten when it closes while held")
@@ -97,7 +97,7 @@ struct MeteringTests {
         bench.create("t")
         let client = bench.open(0)
         #expect(say(10_000, bench, client) == ["opened alice"])
-        #expect(bench.shard.counters.holds == 0)
+        #expect(bench.shard.counters[.holds] == 0)
     }
 }
 
@@ -137,7 +137,7 @@ struct FirstMessageTests {
         let reason = "1008 AUTH_REQUIRED: authentication is required: give a token"
         #expect(bench.closes == [reason, reason])
         #expect(bench.lines(silent).last == "told AUTH_REQUIRED: authentication is required: give a token")
-        #expect(bench.shard.counters.unauthenticated == 2)
+        #expect(bench.shard.counters[.unauthenticated] == 2)
     }
 
     @Test("has one try: a bad token is refused and ends it, and no second one is looked at meanwhile")

@@ -8,7 +8,7 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else { return }
         sessions[sessionIndex].isCongested = true
-        counters.congestions += 1
+        counters[.congestions] += 1
         for topic in sessions[sessionIndex].feeds.keys.sorted() {
             let heads = topics[topic].heads
             switch sessions[sessionIndex].feeds[topic]!.stage {
@@ -161,7 +161,7 @@ extension Shard {
     ) -> ReadID {
         let id = turn.newRead(for: purpose)
         sessions[sessionIndex].reads.readStarted()
-        counters.pages += 1
+        counters[.pages] += 1
         turn.emit(
             .read(
                 id,

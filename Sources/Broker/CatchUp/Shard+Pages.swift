@@ -69,7 +69,7 @@ extension Shard {
         let from = max(gap.from, seen + 1)
         if from > seen + 1 { sessions[sessionIndex].feeds[topic]!.unseen.advance(gap.partition, to: from - 1) }
         sendCursorNotice(sessionIndex, topic, &turn)
-        counters.gaps += 1
+        counters[.gaps] += 1
         let rest = Gap(partition: gap.partition, from: from, to: gap.to, reason: gap.reason)
         turn.emit(.notify(sessions[sessionIndex].connection, .gap(name, rest)))
         edit(sessionIndex, topic) { $0.cursor.advance(gap.partition, to: gap.to) }

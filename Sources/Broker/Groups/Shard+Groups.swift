@@ -144,7 +144,7 @@ extension Shard {
             if !passed.offsets.isEmpty { turn.emit(.notify(connection, .cursor(name, passed))) }
         }
         if tracing.isWatching { trace(work, sessionIndex, topic, &turn) }
-        counters.delivered += 1
+        counters[.delivered] += 1
         let notice = DeliveryNotice(
             item: work.item, group: work.key.name, attempt: work.attempt, acknowledgementID: number)
         turn.emit(.notify(connection, .work(notice)))

@@ -124,7 +124,7 @@ extension Shard {
     }
 
     private mutating func endUnauthenticated(_ sessionIndex: SessionIndex, _ refusal: Refusal, _ turn: inout Turn) {
-        counters.unauthenticated += 1
+        counters[.unauthenticated] += 1
         turn.emit(
             .close(sessions[sessionIndex].connection, code: 1008, reason: "\(refusal.code): \(refusal.sentence)"))
     }

@@ -49,17 +49,17 @@ extension Shard {
         topics[topic].recent.append(item, within: settings)
         if !groups.isEmpty || topics[topic].holdsGroups { groups.offer(item, message, &topics, &turn) }
         if item.isLost { return }
-        let deliveredBefore = counters.delivered
+        let deliveredBefore = counters[.delivered]
         defer {
             let isOwn = item.record.origin == place.origin
-            counters.latencies.noteDelivery(of: item.record, isOwn: isOwn, to: counters.delivered - deliveredBefore)
+            counters.latencies.noteDelivery(of: item.record, isOwn: isOwn, to: counters[.delivered] - deliveredBefore)
         }
         if let list = topics[topic].list {
             if item.isSilent {
                 topics[topic].silent.advance(partition, to: message.offset)
             } else {
                 sendListCursor(topic, &turn)
-                counters.delivered += UInt64(topics[topic].listedCount)
+                counters[.delivered] += UInt64(topics[topic].listedCount)
                 turn.emit(.fanOut(list, item))
             }
         }
@@ -101,7 +101,7 @@ extension Shard {
             return skip(partition, selected.message.offset, sessionIndex, topic, &turn)
         }
         sendCursorNotice(sessionIndex, topic, &turn)
-        counters.delivered += 1
+        counters[.delivered] += 1
         turn.emit(.notify(sessions[sessionIndex].connection, .event(item)))
     }
 
@@ -165,7 +165,7 @@ extension Shard {
         let name = topics[topic].name
         if let list = topics[topic].list {
             sendListCursor(topic, &turn)
-            counters.gaps += 1
+            counters[.gaps] += 1
             turn.emit(.fanOutGap(list, name, gap))
         }
         for connection in topics[topic].selective {
@@ -174,7 +174,7 @@ extension Shard {
             else { continue }
             let from = max(gap.from, seen[gap.partition] + 1)
             sendCursorNotice(sessionIndex, topic, &turn)
-            counters.gaps += 1
+            counters[.gaps] += 1
             let rest = Gap(partition: gap.partition, from: from, to: gap.to, reason: gap.reason)
             turn.emit(.notify(connection, .gap(name, rest)))
         }

@@ -89,7 +89,7 @@ extension Shard {
             if entry.acknowledgement.waits { sessions.completeDeferredReply(of: entry.connection) }
             turn.refuse(refusal, entry.connection, entry.reference)
         case .success(let receipt):
-            counters.published += 1
+            counters[.published] += 1
             // The connection may have closed while its publish waited.
             guard sessions.index(of: entry.connection) != nil else { return }
             // A user who has sent a message has stopped typing.

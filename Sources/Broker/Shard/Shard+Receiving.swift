@@ -19,7 +19,7 @@ extension Shard {
         var publishes = PublishBatch()
         for (connection, request) in requests {
             guard let sessionIndex = sessions.index(of: connection) else { continue }
-            if pacing.charge(connection, &turn) { counters.holds += 1 }
+            if pacing.charge(connection, &turn) { counters[.holds] += 1 }
             if case .publish(let publish) = request.command {
                 stage(publish, request.reference, sessionIndex, &publishes, &turn)
             } else {

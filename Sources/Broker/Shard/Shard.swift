@@ -167,8 +167,8 @@ package struct Shard {
 
     mutating func endTurn(_ turn: inout Turn, into effects: inout [ShardEffect]) {
         turn.exchange(&agenda, &effects)
-        counters.refused += turn.refusals.all
-        counters.subscriptionsRefused += turn.refusals.ofSubscriptions
+        counters[.refused] += turn.refusals.all
+        counters[.subscriptionsRefused] += turn.refusals.ofSubscriptions
     }
 
     /// Applies new roles. Sessions that may no longer read a topic stop following it and are told.
@@ -239,7 +239,7 @@ package struct Shard {
             case .interest(let id): interestConfirmed(id, &turn)
             case .holdEnd(let connection): pacing.holdEnds(connection, &turn)
             case .excessLimit(let connection):
-                if pacing.limitExcess(connection, &turn) { counters.excesses += 1 }
+                if pacing.limitExcess(connection, &turn) { counters[.excesses] += 1 }
             case .firstMessage(let connection): firstMessageIsDue(connection, &turn)
             case .typing(let connection, let name): presence.typingIsDue(connection, name, &turn)
             case .listing(let connection): listingIsDue(connection, &turn)

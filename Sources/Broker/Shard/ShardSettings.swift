@@ -150,31 +150,3 @@ package struct ShardSettings: Sendable {
 
     package init() {}
 }
-
-/// What a shard has done since it was created, for metrics.
-package struct ShardCounters: Equatable, Sendable {
-    /// Messages that were published and sequenced.
-    package var published: UInt64 = 0
-    /// Requests that were refused.
-    package var refused: UInt64 = 0
-    /// Delivered messages, counted once for each receiver.
-    package var delivered: UInt64 = 0
-    /// Pages that were read from the log for subscribers.
-    package var pages: UInt64 = 0
-    /// How often a connection was too slow for the live stream.
-    package var congestions: UInt64 = 0
-    /// Reported gaps, counted once for each list or receiver.
-    package var gaps: UInt64 = 0
-    /// Subscriptions that were refused because their connection has too many.
-    package var subscriptionsRefused: UInt64 = 0
-    /// How often a connection was not read for a while because it exceeded its request rate.
-    package var holds: UInt64 = 0
-    /// Connections that were closed because they kept exceeding their request rate.
-    package var excesses: UInt64 = 0
-    /// Connections closed because they did not authenticate.
-    package var unauthenticated: UInt64 = 0
-    /// How long deliveries and acknowledgements took.
-    package var latencies = Latencies()
-
-    package init() {}
-}

@@ -36,7 +36,7 @@ extension Replication {
     ///   peer's own records that were refused because earlier records are missing.
     @discardableResult
     private mutating func applyItems(
-        _ items: [LaneItem], on index: Int, in turn: inout ReplicationTurn
+        _ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn
     ) -> (sequence: UInt64, early: [Slot: UInt64]) {
         var records: [Record] = []
         var sequence: UInt64 = 0
@@ -68,7 +68,7 @@ extension Replication {
     ///
     /// - Returns: the last refused position in each journal of the peer's current run.
     private mutating func note(
-        _ records: [Record], _ taken: [Bool], on index: Int, in turn: inout ReplicationTurn
+        _ records: [Record], _ taken: [Bool], on index: LaneIndex, in turn: inout ReplicationTurn
     ) -> [Slot: UInt64] {
         var early: [Slot: UInt64] = [:]
         var held: VersionVector?
@@ -96,7 +96,7 @@ extension Replication {
         return early
     }
 
-    private mutating func skip(_ run: AbsentRun, on index: Int, in turn: inout ReplicationTurn) {
+    private mutating func skip(_ run: AbsentRun, on index: LaneIndex, in turn: inout ReplicationTurn) {
         let held = turn.ledger.vector[run.origin, run.slot]
         guard turn.ledger.skip(run), run.to > held else { return }
         pulls.progressed(run.origin, at: turn.now)
@@ -105,7 +105,7 @@ extension Replication {
         }
     }
 
-    private mutating func applyItem(_ item: LaneItem, on index: Int, in turn: inout ReplicationTurn) {
+    private mutating func applyItem(_ item: LaneItem, on index: LaneIndex, in turn: inout ReplicationTurn) {
         let peer = lanes[index].peer
         switch item {
         case .record: preconditionFailure("records are admitted in batches")
@@ -165,7 +165,7 @@ extension Replication {
 
     /// Sends the time on this node's clock, so that the peer has it before it receives records with times from this
     /// clock.
-    private mutating func sendClock(on index: Int, in turn: inout ReplicationTurn) {
+    private mutating func sendClock(on index: LaneIndex, in turn: inout ReplicationTurn) {
         guard lanes[index].version >= WireVersions.clocks,
             lanes[index].acceptsItems(settings)
         else { return }
@@ -177,7 +177,7 @@ extension Replication {
 
     /// Requests the missing messages of a peer's partition, which continues up to `offset`.
     private mutating func noteGap(
-        _ place: MemoryPartition, through offset: UInt64, _ record: Record?, on index: Int, in turn: inout ReplicationTurn
+        _ place: MemoryPartition, through offset: UInt64, _ record: Record?, on index: LaneIndex, in turn: inout ReplicationTurn
     ) {
         guard gaps.note(place, through: offset, record, of: lanes[index].run, in: &turn) else { return }
         fetchNext(from: lanes[index].peer, in: &turn)
@@ -187,7 +187,7 @@ extension Replication {
     ///
     /// If the peer forwarded a topic before, earlier messages are missing. Otherwise they were published before the
     /// first subscriber came, and this node does not need them.
-    private mutating func applyHighWatermarks(_ marks: [HighWatermark], on index: Int, in turn: inout ReplicationTurn) {
+    private mutating func applyHighWatermarks(_ marks: [HighWatermark], on index: LaneIndex, in turn: inout ReplicationTurn) {
         var fresh: [HighWatermark] = []
         for mark in marks {
             if interests.hasForwarded(mark.topic, by: lanes[index].peer) {
@@ -212,7 +212,7 @@ extension Replication {
     /// Applies a change of a peer's interest. Replies with the last offsets of the topics that the peer gets from now
     /// on.
     private mutating func applyInterest(
-        base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter], on index: Int,
+        base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter], on index: LaneIndex,
         ledger: any ReplicaLedger
     ) {
         guard lanes[index].acceptsItems(settings) else {

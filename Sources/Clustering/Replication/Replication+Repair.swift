@@ -24,7 +24,8 @@ extension Replication {
         // Start with a different peer each time. Otherwise, a peer that sends nothing could prevent requests to the
         // others.
         let first = Int(truncatingIfNeeded: counters.pulls % UInt64(max(1, lanes.count)))
-        for index in lanes.indices.map({ ($0 + first) % lanes.count }) where lanes[index].isReachable {
+        let rotated = Array(lanes.indices.dropFirst(first)) + lanes.indices.prefix(first)
+        for index in rotated where lanes[index].isReachable {
             guard lanes[index].acceptsItems(settings) else { continue }
             for origin in lanes[index].known.origins where !pulls.isPulling(origin) && !isPushed(origin, at: turn.now) {
                 if held == nil { held = turn.ledger.vector }

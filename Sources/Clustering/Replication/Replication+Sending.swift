@@ -19,7 +19,7 @@ extension Replication {
     /// Performs the periodic tasks of a lane.
     ///
     /// - Parameter digest: the hash that the peer compares with its own.
-    mutating func advance(_ index: Int, digest: UInt64, in turn: inout ReplicationTurn) {
+    mutating func advance(_ index: LaneIndex, digest: UInt64, in turn: inout ReplicationTurn) {
         let lastSent = lanes[index].lastSent
         let isIdle = lanes[index].isIdle(for: settings.stallInterval, at: turn.now) && lanes[index].room(settings) > 0
         resend(index, in: &turn)
@@ -43,13 +43,13 @@ extension Replication {
 
     /// Opens a new connection to a peer. After a long network partition, TCP would use the old connection again only
     /// after an equally long pause.
-    mutating func reconnect(_ index: Int, in turn: inout ReplicationTurn) {
+    mutating func reconnect(_ index: LaneIndex, in turn: inout ReplicationTurn) {
         lanes[index].reconnected(at: turn.now)
         turn.effects.append(.cycle(lanes[index].peer))
     }
 
     /// Sends frames to a peer while its window has room.
-    private mutating func sendFrames(_ index: Int, in turn: inout ReplicationTurn) {
+    private mutating func sendFrames(_ index: LaneIndex, in turn: inout ReplicationTurn) {
         guard lanes[index].isReachable else { return }
         while lanes[index].room(settings) > 0 {
             addAnnouncements(to: index)
@@ -65,7 +65,7 @@ extension Replication {
     }
 
     /// Converts the queued announcements for a peer to items, if there is room for them.
-    private mutating func addAnnouncements(to index: Int) {
+    private mutating func addAnnouncements(to index: LaneIndex) {
         if lanes[index].acceptsItems(settings) {
             let changes = lanes[index].told.takePresence(presence, in: lanes[index].version)
             lanes[index].append(changes)
@@ -78,7 +78,7 @@ extension Replication {
 
     /// Resends all frames that the peer has not received, if it has received nothing for some time. If the peer is
     /// silent, resends only the first frame as a probe.
-    private mutating func resend(_ index: Int, in turn: inout ReplicationTurn) {
+    private mutating func resend(_ index: LaneIndex, in turn: inout ReplicationTurn) {
         let isSilent = turn.now - lanes[index].lastHeard >= settings.stallInterval
         let frames = lanes[index].window.framesToResend(
             after: settings.resendInterval, isProbe: isSilent, at: turn.now)
@@ -89,25 +89,25 @@ extension Replication {
     }
 
     /// Sends items that may be lost, together with the acknowledgements.
-    private mutating func sendUnsequenced(_ items: [LaneItem], on index: Int, in turn: inout ReplicationTurn) {
+    private mutating func sendUnsequenced(_ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn) {
         var body = FrameBody(version: lanes[index].version, frameLimit: settings.frameLimit)
         for item in items { body.append(item) }
         send(0, body.bytes, on: index, in: &turn)
     }
 
-    private mutating func send(_ sequence: UInt64, _ body: [UInt8], on index: Int, in turn: inout ReplicationTurn) {
+    private mutating func send(_ sequence: UInt64, _ body: [UInt8], on index: LaneIndex, in turn: inout ReplicationTurn) {
         let frame = lanes[index].frame(sequence, body, credit: credit(on: index), at: turn.now)
         precondition(frame.count <= settings.frameLimit, "every frame fits the bus: its body takes nothing larger")
         turn.effects.append(.send(lanes[index].peer, frame))
     }
 
     /// How many bytes a peer may send. 0 if the disk accepts no records or has too many to sync.
-    private func credit(on index: Int) -> UInt64 {
+    private func credit(on index: LaneIndex) -> UInt64 {
         guard isAccepting, lanes[index].inbound.unsyncedCount < settings.maximumUnsyncedFrames else { return 0 }
         return UInt64(max(0, min(settings.windowBytes, settings.unsyncedBytes - syncedRecords.unsyncedBytes)))
     }
 
-    private mutating func sendHighWatermarks(on index: Int, ledger: any ReplicaLedger) {
+    private mutating func sendHighWatermarks(on index: LaneIndex, ledger: any ReplicaLedger) {
         guard lanes[index].isReachable, lanes[index].interest.version > 0, lanes[index].acceptsItems(settings) else {
             return
         }
@@ -139,14 +139,14 @@ extension Replication {
     private static let envelopeOverhead = 21
 
     /// Returns peer messages to their senders if the peer has not confirmed them and their ``ReturnPolicy`` allows it.
-    mutating func returnUndeliverable(of index: Int, in turn: inout ReplicationTurn) {
+    mutating func returnUndeliverable(of index: LaneIndex, in turn: inout ReplicationTurn) {
         for envelope in lanes[index].returnUndeliverable() { turn.effects.append(.peerMessageReturned(envelope)) }
     }
 
     // MARK: Reads for peers
 
     /// Requests the next parts of the log and of ring buffers, once everything that was read before is sent.
-    private mutating func read(for index: Int, in turn: inout ReplicationTurn) {
+    private mutating func read(for index: LaneIndex, in turn: inout ReplicationTurn) {
         guard !lanes[index].push.hasPrepared, lanes[index].room(settings) > 0 else { return }
         let (peer, boot, limit) = (lanes[index].peer, lanes[index].boot, settings.readBytes)
         if let read = lanes[index].push.nextRead(of: own, byteLimit: limit, at: turn.now) {
@@ -208,7 +208,7 @@ extension Replication {
         }
     }
 
-    private func index(of peer: NodeID, _ boot: Boot) -> Int? {
+    private func index(of peer: NodeID, _ boot: Boot) -> LaneIndex? {
         index(of: peer).flatMap { lanes[$0].boot == boot ? $0 : nil }
     }
 

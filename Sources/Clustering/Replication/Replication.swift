@@ -7,8 +7,7 @@ import Model
 package struct Replication {
     let settings: ReplicationSettings
     let own: Origin
-    /// The lanes, sorted by peer.
-    var lanes: [Lane] = []
+    var lanes = Lanes()
     var syncedRecords: SyncedRecords
     /// This node's newest own records.
     private(set) var tail: RecordTail
@@ -55,8 +54,8 @@ package struct Replication {
         _ peer: NodeID, boot: Boot, version: UInt8 = LaneFrame.formatVersion, in turn: inout ReplicationTurn
     ) {
         guard !departed.contains(peer) else { return }
-        let index = lanes.firstIndex { $0.peer >= peer } ?? lanes.count
-        let isMet = index < lanes.count && lanes[index].peer == peer
+        let index = lanes.firstIndex { $0.peer >= peer } ?? lanes.endIndex
+        let isMet = index < lanes.endIndex && lanes[index].peer == peer
         if isMet, lanes[index].boot == boot { return }
         var lane = Lane(peer: peer, boot: boot, version: version, at: turn.now)
         lane.append(start: syncedRecords.vector, epoch: own.epoch)
@@ -81,7 +80,7 @@ package struct Replication {
         for node in nodes.sorted() { reachable(node, false, in: &turn) }
         departed.formUnion(nodes)
         peersVersion += 1
-        lanes.removeAll { departed.contains($0.peer) }
+        lanes.remove(departed)
         for node in nodes {
             subscribers.forget(node)
             pulls.end(from: node)
@@ -335,7 +334,7 @@ package struct Replication {
     /// How many presence entries this node holds: those of its own clients, and those of peers' clients.
     package var presenceCounts: (own: Int, peers: Int) { presence.counts }
 
-    func index(of peer: NodeID) -> Int? {
+    func index(of peer: NodeID) -> LaneIndex? {
         // `firstIndex(where:)` would copy every lane.
         lanes.indices.first { lanes[$0].peer == peer }
     }

@@ -52,7 +52,7 @@ package struct FrontListener: Sendable {
                     }
                     guard let loop = front.confined, !loop.isStopping else { return channel.close(promise: nil) }
                     guard let permit = shared.admission.accept(channel.remoteAddress) else {
-                        loop.counters.turnedAway += 1
+                        loop.counters[.turnedAway] += 1
                         return channel.close(promise: nil)
                     }
                     loop.register(channel, permit)

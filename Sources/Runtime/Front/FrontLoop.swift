@@ -455,7 +455,7 @@ package final class FrontLoop {
 
     /// Registers an accepted connection and its permit until it becomes a client or ends.
     func register(_ channel: any Channel, _ permit: ConnectionPermit) {
-        counters.accepted += 1
+        counters[.accepted] += 1
         channels[ObjectIdentifier(channel)] = (channel, permit)
     }
 

@@ -271,7 +271,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 
     private func decide() {
         if case .refused(let problem) = stage, let context {
-            if case .head(.tooLarge) = problem { front.confined?.counters.largeHeads += 1 }
+            if case .head(.tooLarge) = problem { front.confined?.counters[.largeHeads] += 1 }
             return end(with: UpgradeRefusal.response(to: problem), context)
         }
         guard case .upgradeWaiting(let request, let count) = stage, let context else { return }

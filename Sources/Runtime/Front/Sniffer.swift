@@ -30,7 +30,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
         let channel = context.channel
         let front = front
         timer = context.eventLoop.scheduleTask(in: loop.settings.headTimeout.timeAmount) {
-            front.confined?.counters.silent += 1
+            front.confined?.counters[.silent] += 1
             channel.close(promise: nil)
         }
     }
@@ -89,7 +89,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     }
 
     private func refuseHead(_ limit: String, _ context: ChannelHandlerContext) {
-        front.confined?.counters.largeHeads += 1
+        front.confined?.counters[.largeHeads] += 1
         end(with: UpgradeRefusal.headTooLarge(limit), context)
     }
 

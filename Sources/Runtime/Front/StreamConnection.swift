@@ -26,7 +26,7 @@ final class StreamConnection: ClientConnection {
         self.stream = stream
         refusalFields = fields
         head = Self.head(type(of: stream).contentType, fields, at: loop.settings.clock().wall, opening.isSecure)
-        loop.counters.streams += 1
+        loop.counters[.streams] += 1
         super.init(dialect: stream, form: .stream(stream.encoding), loop: loop, opening: opening)
     }
 
@@ -56,7 +56,7 @@ final class StreamConnection: ClientConnection {
 
     /// Ignores all input: the client of a stream has nothing to send.
     override func channelRead(context: ChannelHandlerContext, data: NIOAny) {
-        loop.counters.bytesReceived += UInt64(unwrapInboundIn(data).readableBytes)
+        loop.counters[.bytesReceived] += UInt64(unwrapInboundIn(data).readableBytes)
     }
 
     // MARK: To the client
@@ -117,7 +117,7 @@ final class StreamConnection: ClientConnection {
         guard isCongested else { return write(ByteBuffer(bytes: stream.heartbeat), frames: 0) }
         stalledHeartbeats += 1
         guard loop.settings.pingInterval * stalledHeartbeats > loop.settings.pongTimeout else { return }
-        loop.counters.unanswered += 1
+        loop.counters[.unanswered] += 1
         recordEnd(because: "the client stopped reading")
         context?.close(promise: nil)
     }

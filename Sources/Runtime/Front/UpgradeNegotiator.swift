@@ -166,7 +166,7 @@ struct UpgradeNegotiator {
     ) -> Decision {
         let (address, isConsole) = (clientAddress(head), head.isFromConsole)
         return .accept { [loop, isSecure] in
-            loop.counters.upgraded += 1
+            loop.counters[.upgraded] += 1
             let connection = WebSocketConnection(
                 dialect: dialect, loop: loop, deflate: acceptance.deflate,
                 opening: ClientOpening(

@@ -38,7 +38,7 @@ final class WebSocketConnection: ClientConnection {
         assembler = MessageAssembler(
             role: .server, messageLimit: isUnauthenticated ? min(limit, AuthenticationGate.messageLimit) : limit,
             acceptsCompressed: deflate != nil)
-        if deflate != nil { loop.counters.compressing += 1 }
+        if deflate != nil { loop.counters[.compressing] += 1 }
         super.init(dialect: dialect, form: .frame(dialect.encoding, window: window), loop: loop, opening: opening)
     }
 
@@ -57,7 +57,7 @@ final class WebSocketConnection: ClientConnection {
     override func channelRead(context: ChannelHandlerContext, data: NIOAny) {
         guard stage != .closed else { return }
         let bytes = unwrapInboundIn(data)
-        loop.counters.bytesReceived += UInt64(bytes.readableBytes)
+        loop.counters[.bytesReceived] += UInt64(bytes.readableBytes)
         unansweredPings = 0
         bytes.withUnsafeReadableBytes { raw in
             var taken = 0
@@ -79,12 +79,12 @@ final class WebSocketConnection: ClientConnection {
         } catch {
             dispatch(events)
             guard stage == .open else { return nil }
-            loop.counters.violations += 1
+            loop.counters[.violations] += 1
             switch error {
-            case .messageTooLarge, .inflatedTooLarge: loop.counters.largeMessages += 1
+            case .messageTooLarge, .inflatedTooLarge: loop.counters[.largeMessages] += 1
             default: break
             }
-            if error.isOfCompression { loop.counters.inflateRefusals += 1 }
+            if error.isOfCompression { loop.counters[.inflateRefusals] += 1 }
             close(error.code, reason(for: error))
             // Nothing more is processed from the client, not even its close frame (RFC 6455 §7.1.7), so close our side
             // of the stream. Keep receiving, because a TCP reset could otherwise destroy the close frame.
@@ -115,7 +115,7 @@ final class WebSocketConnection: ClientConnection {
             switch event {
             case .text(let text):
                 guard stage == .open else { continue }
-                loop.counters.messagesReceived += 1
+                loop.counters[.messagesReceived] += 1
                 messageRate.count += 1
                 if isUnauthenticated {
                     perform(dialect.stepsBeforeAuthentication(for: text), &requests)
@@ -129,11 +129,11 @@ final class WebSocketConnection: ClientConnection {
                 guard let steps = dialect.steps(forBinary: bytes) else {
                     writePongs(&pongs, &pongCount)
                     submit(&requests)
-                    loop.counters.violations += 1
+                    loop.counters[.violations] += 1
                     close(.unsupportedData, "only text messages are supported")
                     continue
                 }
-                loop.counters.messagesReceived += 1
+                loop.counters[.messagesReceived] += 1
                 messageRate.count += 1
                 perform(steps, &requests)
             case .ping(let payload):
@@ -329,7 +329,7 @@ final class WebSocketConnection: ClientConnection {
         // While reading is paused, the client's pongs are not read either.
         guard stage == .open, !isHeld, !isMoving else { return }
         guard loop.settings.pingInterval * unansweredPings < loop.settings.pongTimeout else {
-            loop.counters.unanswered += 1
+            loop.counters[.unanswered] += 1
             return close(.policyViolation, "no pong within \(loop.settings.pongTimeout.components.seconds) s")
         }
         unansweredPings += 1

@@ -81,7 +81,7 @@ struct HTTPServing: Sendable {
         guard let budget = (context.channel as? HTTPStream)?.budget, RequestBudget.counts(request),
             let delay = budget.charge(at: settings.clock().monotonic)
         else { return nil }
-        rest.front(of: context).run { $0.counters.throttled += 1 }
+        rest.front(of: context).run { $0.counters[.throttled] += 1 }
         var response =
             request.uri.path == "/graphql" ? GraphQLEndpoint.refusal(.rateLimited) : Response.refusal(.rateLimited)
         response.headers[.retryAfter] = "\(delay.roundedUpSeconds)"

@@ -40,7 +40,7 @@ final class HTTPWatch: ChannelDuplexHandler, RemovableChannelHandler {
         let channel = context.channel
         if !channel.isWritable {
             unreadResponseTimer = context.eventLoop.assumeIsolated().scheduleTask(in: idleTimeout) {
-                self.count(channel) { $0.idle += 1 }
+                self.count(channel) { $0[.idle] += 1 }
                 channel.close(promise: nil)
             }
         }
@@ -76,7 +76,7 @@ final class HTTPWatch: ChannelDuplexHandler, RemovableChannelHandler {
 
     func errorCaught(context: ChannelHandlerContext, error: any Error) {
         guard case HTTPParserError.headerOverflow = error else { return context.fireErrorCaught(error) }
-        count(context.channel) { $0.largeHeads += 1 }
+        count(context.channel) { $0[.largeHeads] += 1 }
         guard unanswered == 0 else { return context.close(promise: nil) }
         let fields: HTTPFields = [.connection: "close", .contentLength: "0"]
         context.write(
@@ -93,7 +93,7 @@ final class HTTPWatch: ChannelDuplexHandler, RemovableChannelHandler {
         timer = context.eventLoop.assumeIsolated().scheduleTask(in: idleTimeout) {
             // Once a request has arrived completely, answering it may take any time.
             guard self.isReadingRequest || self.unanswered == 0 else { return }
-            self.count(channel) { $0.idle += 1 }
+            self.count(channel) { $0[.idle] += 1 }
             channel.close(promise: nil)
         }
     }

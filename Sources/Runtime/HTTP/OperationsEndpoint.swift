@@ -47,77 +47,77 @@ extension FrontFigures {
             Metric("roost_subscriptions", .gauge, help: "Active subscriptions.", subscriptions),
             Metric(
                 "roost_connections_accepted_total", .counter, help: "Accepted connections, HTTP and WebSocket.",
-                counters.accepted),
+                counters[.accepted]),
             Metric(
                 "roost_websockets_opened_total", .counter, help: "Successful WebSocket upgrades.",
-                counters.upgraded),
+                counters[.upgraded]),
             Metric(
                 "roost_streams_opened_total", .counter, help: "Connections that became a Server-Sent Events stream.",
-                counters.streams),
+                counters[.streams]),
             Metric(
                 "roost_websockets_refused_total", .counter,
                 help: "Refused WebSocket upgrades and event streams, by reason.",
                 samples: counters.refused.samples),
             Metric(
                 "roost_heads_refused_total", .counter, help: "Requests refused because their head was too large.",
-                counters.largeHeads),
+                counters[.largeHeads]),
             Metric(
                 "roost_connections_closed_total", .counter, help: "Connections that this node closed, by reason.",
                 samples: [
-                    ("turned_away", counters.turnedAway), ("silent", counters.silent), ("idle", counters.idle),
-                    ("violation", counters.violations - counters.largeMessages),
-                    ("message_too_large", counters.largeMessages), ("unanswered_ping", counters.unanswered),
-                    ("unauthenticated", shard.unauthenticated), ("rate", shard.excesses),
+                    ("turned_away", counters[.turnedAway]), ("silent", counters[.silent]), ("idle", counters[.idle]),
+                    ("violation", counters[.violations] - counters[.largeMessages]),
+                    ("message_too_large", counters[.largeMessages]), ("unanswered_ping", counters[.unanswered]),
+                    ("unauthenticated", shard[.unauthenticated]), ("rate", shard[.excesses]),
                 ].map { Metric.Sample(Double($1), labels: [.init("reason", $0)]) }),
             Metric(
                 "roost_connections_held_total", .counter,
                 help: "How often a client exceeded its rate: the node stopped reading from it, or replied with 429.",
-                shard.holds + counters.throttled),
+                shard[.holds] + counters[.throttled]),
             Metric(
                 "roost_subscriptions_refused_total", .counter,
                 help: "Subscriptions refused because the connection had reached its limit.",
-                shard.subscriptionsRefused),
+                shard[.subscriptionsRefused]),
             Metric(
                 "roost_client_messages_total", .counter, help: "Messages received from clients.",
-                counters.messagesReceived),
-            Metric("roost_client_bytes_total", .counter, help: "Bytes received from clients.", counters.bytesReceived),
-            Metric("roost_frames_sent_total", .counter, help: "Frames sent to clients.", counters.framesSent),
-            Metric("roost_bytes_sent_total", .counter, help: "Bytes sent to clients.", counters.bytesSent),
+                counters[.messagesReceived]),
+            Metric("roost_client_bytes_total", .counter, help: "Bytes received from clients.", counters[.bytesReceived]),
+            Metric("roost_frames_sent_total", .counter, help: "Frames sent to clients.", counters[.framesSent]),
+            Metric("roost_bytes_sent_total", .counter, help: "Bytes sent to clients.", counters[.bytesSent]),
             Metric(
                 "roost_event_encodings_total", .counter,
                 help: "Encoded messages; one encoding serves any number of receivers.",
-                counters.encodings),
+                counters[.encodings]),
             Metric(
                 "roost_websockets_compressing_total", .counter, help: "WebSockets that negotiated compression.",
-                counters.compressing),
+                counters[.compressing]),
             Metric(
                 "roost_messages_compressed_total", .counter,
                 help: "Compressed messages; one compression serves any number of receivers.",
-                counters.compressions),
+                counters[.compressions]),
             Metric(
                 "roost_compression_bytes_before_total", .counter,
                 help: "Size of the compressed messages before compression.",
-                counters.bytesBeforeCompression),
+                counters[.bytesBeforeCompression]),
             Metric(
                 "roost_compression_bytes_after_total", .counter,
                 help: "Size of the compressed messages after compression.",
-                counters.bytesAfterCompression),
+                counters[.bytesAfterCompression]),
             Metric(
                 "roost_inflate_refusals_total", .counter,
                 help: "Connections closed because a compressed message was damaged, or too large after decompression.",
-                counters.inflateRefusals),
+                counters[.inflateRefusals]),
             Metric(
-                "roost_messages_published_total", .counter, help: "Messages published on this node.", shard.published),
+                "roost_messages_published_total", .counter, help: "Messages published on this node.", shard[.published]),
             Metric(
                 "roost_messages_delivered_total", .counter, help: "Messages delivered to subscribers of this node.",
-                shard.delivered),
-            Metric("roost_requests_refused_total", .counter, help: "Refused requests.", shard.refused),
+                shard[.delivered]),
+            Metric("roost_requests_refused_total", .counter, help: "Refused requests.", shard[.refused]),
             Metric(
-                "roost_catch_up_pages_total", .counter, help: "Log reads for subscribers that catch up.", shard.pages),
+                "roost_catch_up_pages_total", .counter, help: "Log reads for subscribers that catch up.", shard[.pages]),
             Metric(
                 "roost_slow_consumers_total", .counter, help: "Connections that were too slow for the live stream.",
-                shard.congestions),
-            Metric("roost_gaps_total", .counter, help: "Gaps reported to subscribers.", shard.gaps),
+                shard[.congestions]),
+            Metric("roost_gaps_total", .counter, help: "Gaps reported to subscribers.", shard[.gaps]),
             Metric(
                 "roost_delivery_seconds",
                 help: "Time from a publish to the sockets of live subscribers on this node, by where it was published.",

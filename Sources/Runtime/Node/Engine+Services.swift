@@ -80,7 +80,7 @@ extension Engine: NodeServices {
             if peer == nil { port?.returnUndelivered(peerMessage) } else { port?.deliver(peerMessage) }
         } catch {
             logger.warning(
-                "a peer message from a peer could not be parsed",
+                "a message from a peer could not be parsed",
                 metadata: ["peer": "\(peer.map { "\($0)" } ?? "")", "error": "\(error)"])
         }
     }
@@ -103,7 +103,7 @@ extension Engine: NodeServices {
             let figures = NodeFigures(
                 node: self.identity.name, cpu: share, memory: ProcessUsage.memory,
                 connections: UInt64(clamping: sum.connections), subscriptions: UInt64(clamping: sum.subscriptions),
-                messagesIn: sum.counters.messagesReceived, messagesOut: sum.shard.delivered,
+                messagesIn: sum.counters[.messagesReceived], messagesOut: sum.shard[.delivered],
                 topics: UInt64(clamping: topics))
             reply(.success(StatusReport(figures: figures, cluster: ClusterSummary(status))))
         }

@@ -227,7 +227,7 @@ package final class Engine: Sendable {
         for port in loops.all { sum.add(await port.figures()) }
         let published = ledger.read { $0.sequence }
         recent.withLock { [sum] in
-            $0.add(published: published, delivered: sum.shard.delivered, connections: sum.connections, at: now)
+            $0.add(published: published, delivered: sum.shard[.delivered], connections: sum.connections, at: now)
         }
     }
 

@@ -191,7 +191,7 @@ struct FrontTests {
                             #expect(try await next(client)?.contains(#""ok":true"#) == true)
                         }
                     }
-                    let before = await port.figures().counters.encodings
+                    let before = await port.figures().counters[.encodings]
                     for number in 1...3 {
                         let publish = Command.Publish(topic: topic, payload: Array("\(number)".utf8))
                         guard case .published = await port.perform(.publish(publish), as: admin) else {
@@ -205,7 +205,7 @@ struct FrontTests {
                         }
                     }
                     let after = await port.figures()
-                    #expect(after.counters.encodings - before == 3)
+                    #expect(after.counters[.encodings] - before == 3)
                 }
             }
         }
@@ -243,7 +243,7 @@ struct FrontTests {
                 #expect(try await next(client)?.contains(#""type":"error""#) == true)
                 #expect(try await next(client) == "close 1008")
             }
-            #expect(await fixture.front.ports[0].figures().shard.unauthenticated == 1)
+            #expect(await fixture.front.ports[0].figures().shard[.unauthenticated] == 1)
         }
     }
 
@@ -273,7 +273,7 @@ struct FrontTests {
                 // How often this happens depends on the timing of the loop.
                 #expect(answered == 260 && told >= 1)
             }
-            #expect(await fixture.front.ports[0].figures().shard.holds >= 1)
+            #expect(await fixture.front.ports[0].figures().shard[.holds] >= 1)
         }
     }
 
@@ -298,7 +298,7 @@ struct FrontTests {
                 }
                 #expect(last == "close 1008")
             }
-            #expect(await fixture.front.ports[0].figures().shard.excesses == 1)
+            #expect(await fixture.front.ports[0].figures().shard[.excesses] == 1)
         }
     }
 

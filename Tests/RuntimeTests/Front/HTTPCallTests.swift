@@ -30,7 +30,7 @@ struct HTTPCallTests {
     /// Waits until the front has published this many messages. They never become durable in this fixture.
     private func published(_ count: UInt64, by fixture: FrontFixture) async throws {
         let deadline = ContinuousClock.now + .seconds(60)
-        while await fixture.front.ports[0].figures().shard.published < count {
+        while await fixture.front.ports[0].figures().shard[.published] < count {
             try #require(ContinuousClock.now < deadline, "nothing was published")
             try await Task.sleep(for: .milliseconds(1))
         }

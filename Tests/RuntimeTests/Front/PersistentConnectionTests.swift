@@ -39,7 +39,7 @@ struct PersistentConnectionTests {
                 while fixture.front.httpConnections > 0, ContinuousClock.now < deadline { await Task.yield() }
                 #expect(fixture.front.httpConnections == 0)
                 #expect(await fixture.front.ports[0].figures().connections == 1)
-                #expect(await fixture.front.ports[0].figures().counters.upgraded == 1)
+                #expect(await fixture.front.ports[0].figures().counters[.upgraded] == 1)
                 try await sendFrame(connection, .close, [0x03, 0xE8])
                 #expect(try await next(connection) == "close 1000")
                 #expect(try await next(connection) == nil)
@@ -180,7 +180,7 @@ struct PersistentConnectionTests {
                     #expect(try await !connection.rest().contains("HTTP/1.1 101 "), "\(doubtful)")
                 }
             }
-            #expect(await fixture.front.ports[0].figures().counters.upgraded == 0)
+            #expect(await fixture.front.ports[0].figures().counters[.upgraded] == 0)
         }
     }
 

@@ -161,7 +161,7 @@ struct StreamIntegrityTests {
             let result = await reading.result
             publishing.cancel()
             try result.get()
-            #expect(await port.figures().counters.upgraded == UInt64(2 * rounds))
+            #expect(await port.figures().counters[.upgraded] == UInt64(2 * rounds))
         }
     }
 }

@@ -67,8 +67,8 @@ struct StreamTests {
                     }
                 }
                 let figures = await fixture.front.ports[0].figures()
-                #expect(figures.counters.streams == 2 && figures.counters.upgraded == 0)
-                #expect(figures.shard.delivered == 6 && figures.counters.encodings == 3)
+                #expect(figures.counters[.streams] == 2 && figures.counters[.upgraded] == 0)
+                #expect(figures.shard[.delivered] == 6 && figures.counters[.encodings] == 3)
             }
         }
     }

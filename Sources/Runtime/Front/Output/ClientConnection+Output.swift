@@ -118,7 +118,7 @@ extension ClientConnection {
     }
 
     private func count(_ bytes: Int, _ frames: Int) {
-        loop.counters.framesSent += UInt64(frames)
-        loop.counters.bytesSent += UInt64(bytes)
+        loop.counters[.framesSent] += UInt64(frames)
+        loop.counters[.bytesSent] += UInt64(bytes)
     }
 }

@@ -24,9 +24,9 @@ struct FrameCompressor: ~Copyable {
             case .narrow: narrow.compress(message)
             }
         let isSmaller = compressed.count < message.count
-        counters.compressions += 1
-        counters.bytesBeforeCompression += UInt64(message.count)
-        counters.bytesAfterCompression += UInt64(isSmaller ? compressed.count : message.count)
+        counters[.compressions] += 1
+        counters[.bytesBeforeCompression] += UInt64(message.count)
+        counters[.bytesAfterCompression] += UInt64(isSmaller ? compressed.count : message.count)
         return whole(opcode, isSmaller ? compressed : message, isCompressed: isSmaller)
     }
 }

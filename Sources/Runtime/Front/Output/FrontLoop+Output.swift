@@ -149,8 +149,8 @@ extension FrontLoop {
                 }
             }
         }
-        counters.framesSent += sent * UInt64(frames)
-        counters.bytesSent += sent * UInt64(bytes.count)
+        counters[.framesSent] += sent * UInt64(frames)
+        counters[.bytesSent] += sent * UInt64(bytes.count)
         return rest
     }
 

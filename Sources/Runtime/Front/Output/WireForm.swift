@@ -56,7 +56,7 @@ extension FrontLoop {
     func frame(of item: Sequenced, in form: WireForm.Index) -> ByteBuffer? {
         guard case .frame(let encoding, let window) = forms[Int(form)] else { return nil }
         return exchange.bytes(of: item.sequence, in: forms[Int(form)]) {
-            counters.encodings += 1
+            counters[.encodings] += 1
             return compressor.frame(.text, encoding.encode(item), window: window, counting: &counters)
         }
     }
@@ -65,7 +65,7 @@ extension FrontLoop {
         _ item: Sequenced, _ encoding: EventEncoding, _ form: WireForm.Index, of members: Hub.List
     ) {
         let text = exchange.bytes(of: item.sequence, in: .stream(encoding)) {
-            counters.encodings += 1
+            counters[.encodings] += 1
             return ByteBuffer(bytes: encoding.encode(item))
         }
         for (index, connection) in members.connections.enumerated() where members.forms[index] == form {
@@ -89,7 +89,7 @@ extension FrontLoop {
             if let known = bodies[form.body] {
                 body = known
             } else {
-                counters.encodings += 1
+                counters[.encodings] += 1
                 body = form.body.encode(item)
                 bodies[form.body] = body
             }

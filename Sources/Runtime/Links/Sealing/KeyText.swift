@@ -1,3 +1,5 @@
+import Model
+
 /// Decodes a key in hexadecimal or base64 (RFC 4648 §4, with optional padding). Returns nil for anything else.
 ///
 /// Text that is valid in both is read as hexadecimal, unless it has 44 characters, the length of 32 bytes in base64.
@@ -32,29 +34,7 @@ private func base64Bytes(_ characters: [UInt8]) -> [UInt8]? {
     let digits = characters.dropLast(padding)
     guard padding <= 2, !digits.isEmpty, digits.count % 4 != 1 else { return nil }
     guard padding == 0 || (digits.count + padding) % 4 == 0 else { return nil }
-    var bytes: [UInt8] = []
-    var bits: UInt32 = 0
-    var held = 0
-    for character in digits {
-        guard let value = sextet(character) else { return nil }
-        bits = bits << 6 | value
-        held += 6
-        if held >= 8 {
-            held -= 8
-            bytes.append(UInt8(truncatingIfNeeded: bits >> UInt32(held)))
-        }
-    }
-    // The remaining bits must be zero. Otherwise, two different texts would decode to the same key.
-    return bits & ((1 << UInt32(held)) - 1) == 0 ? bytes : nil
-}
-
-private func sextet(_ character: UInt8) -> UInt32? {
-    switch character {
-    case UInt8(ascii: "A")...UInt8(ascii: "Z"): UInt32(character - UInt8(ascii: "A"))
-    case UInt8(ascii: "a")...UInt8(ascii: "z"): UInt32(character - UInt8(ascii: "a")) + 26
-    case UInt8(ascii: "0")...UInt8(ascii: "9"): UInt32(character - UInt8(ascii: "0")) + 52
-    case UInt8(ascii: "+"): 62
-    case UInt8(ascii: "/"): 63
-    default: nil
-    }
+    // base64url differs in two characters. Swapping both ways keeps `-` and `_` invalid here.
+    let swapped = Dictionary(uniqueKeysWithValues: zip("+/-_".utf8, "-_+/".utf8))
+    return base64URLDecode(digits.map { swapped[$0] ?? $0 })
 }

@@ -12,13 +12,7 @@ package final class SealingContext {
     private let context: OpaquePointer
 
     /// - Parameter key: 32 bytes.
-    package init(key: [UInt8]) {
-        precondition(key.count == ClusterKeyRing.keyLength, "AES-256 has keys of 32 bytes")
-        guard let context = EVP_CIPHER_CTX_new() else { preconditionFailure("out of memory") }
-        self.context = context
-        precondition(
-            EVP_EncryptInit_ex(context, EVP_aes_256_gcm(), nil, key, nil) == 1, "the crypto library has AES-256-GCM")
-    }
+    package init(key: [UInt8]) { context = makeCipherContext(key: key, encrypts: true) }
 
     deinit { EVP_CIPHER_CTX_free(context) }
 
@@ -53,13 +47,7 @@ package final class OpeningContext {
     private let context: OpaquePointer
 
     /// - Parameter key: 32 bytes.
-    package init(key: [UInt8]) {
-        precondition(key.count == ClusterKeyRing.keyLength, "AES-256 has keys of 32 bytes")
-        guard let context = EVP_CIPHER_CTX_new() else { preconditionFailure("out of memory") }
-        self.context = context
-        precondition(
-            EVP_DecryptInit_ex(context, EVP_aes_256_gcm(), nil, key, nil) == 1, "the crypto library has AES-256-GCM")
-    }
+    package init(key: [UInt8]) { context = makeCipherContext(key: key, encrypts: false) }
 
     deinit { EVP_CIPHER_CTX_free(context) }
 
@@ -96,6 +84,15 @@ package final class OpeningContext {
         return EVP_CIPHER_CTX_ctrl(context, EVP_CTRL_AEAD_SET_TAG, Int32(SealingSize.tag), tag) == 1
             && EVP_DecryptFinal_ex(context, &end, &written) == 1
     }
+}
+
+/// Creates a context for AES-256-GCM. The caller must free it.
+private func makeCipherContext(key: [UInt8], encrypts: Bool) -> OpaquePointer {
+    precondition(key.count == ClusterKeyRing.keyLength, "AES-256 has keys of 32 bytes")
+    guard let context = EVP_CIPHER_CTX_new() else { preconditionFailure("out of memory") }
+    let result = EVP_CipherInit_ex(context, EVP_aes_256_gcm(), nil, key, nil, encrypts ? 1 : 0)
+    precondition(result == 1, "the crypto library has AES-256-GCM")
+    return context
 }
 
 extension UnsafeRawBufferPointer {

@@ -1,0 +1,42 @@
+/// Counters of one shard, for metrics.
+package struct ShardCounters: Equatable, Sendable {
+    package enum Counter: Int, CaseIterable {
+        /// Messages that were published and sequenced.
+        case published
+        /// Requests that were refused.
+        case refused
+        /// Delivered messages, counted once for each receiver.
+        case delivered
+        /// Pages that were read from the log for subscribers.
+        case pages
+        /// How often a connection was too slow for the live stream.
+        case congestions
+        /// Reported gaps, counted once for each list or receiver.
+        case gaps
+        /// Subscriptions that were refused because their connection has too many.
+        case subscriptionsRefused
+        /// How often a connection was not read for a while because it exceeded its request rate.
+        case holds
+        /// Connections that were closed because they kept exceeding their request rate.
+        case excesses
+        /// Connections closed because they did not authenticate.
+        case unauthenticated
+    }
+
+    private var counts = Counter.allCases.map { _ in UInt64(0) }
+    /// How long deliveries and acknowledgements took.
+    package var latencies = Latencies()
+
+    package init() {}
+
+    package subscript(counter: Counter) -> UInt64 {
+        get { counts[counter.rawValue] }
+        set { counts[counter.rawValue] = newValue }
+    }
+
+    /// Adds the counters of another loop.
+    package mutating func add(_ other: ShardCounters) {
+        counts = zip(counts, other.counts).map(+)
+        latencies.add(other.latencies)
+    }
+}
