@@ -308,6 +308,14 @@ package final class FrontLoop {
 
     // MARK: Output of the shard
 
+    /// Runs `body`, and performs the effects that it causes afterwards. Must not be called by an effect.
+    func deferringEffects(_ body: () -> Void) {
+        isExecuting = true
+        body()
+        isExecuting = false
+        executeEffects()
+    }
+
     /// Performs effects until there are none.
     private func executeEffects() {
         guard !isExecuting else { return }

@@ -83,11 +83,15 @@ extension FrontLoop {
     /// Sends everything that was written in this tick.
     private func flush() {
         isFlushScheduled = false
-        for list in batches.removeOpened() { sendBatch(of: list) }
-        var waiting: [ClientConnection] = []
-        swap(&waiting, &unflushed)
-        for connection in waiting { connection.flush() }
-        endTurn()
+        // Writing to one connection can cause effects for another, such as an ack. These must wait: the other socket
+        // may have accepted half a frame, whose rest is not in its queue yet.
+        deferringEffects {
+            for list in batches.removeOpened() { sendBatch(of: list) }
+            var waiting: [ClientConnection] = []
+            swap(&waiting, &unflushed)
+            for connection in waiting { connection.flush() }
+            endTurn()
+        }
     }
 
     /// Sends the batch of a list to the members that wait for it. Those with an empty queue get it directly through

@@ -57,7 +57,7 @@ final class SharedBatch {
     /// Concatenated frames by wire form; nil if no member uses the form.
     private var bytes: [ByteBuffer?] = []
     /// The members of the list that get each frame through their own queues.
-    private(set) var excluded: [ConnectionID] = []
+    private(set) var excluded: Set<ConnectionID> = []
 
     /// All frames so far in one wire form.
     func bytes(in form: WireForm.Index) -> ByteBuffer? {
@@ -74,7 +74,7 @@ final class SharedBatch {
     /// Counts a message whose frames were added in all forms.
     func countFrame() { frameCount += 1 }
 
-    func exclude(_ connection: ConnectionID) { excluded.append(connection) }
+    func exclude(_ connection: ConnectionID) { excluded.insert(connection) }
 
-    func forget(_ connection: ConnectionID) { excluded.removeAll { $0 == connection } }
+    func forget(_ connection: ConnectionID) { excluded.remove(connection) }
 }
