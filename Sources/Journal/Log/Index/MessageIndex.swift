@@ -3,7 +3,9 @@ import Model
 /// The retained messages of one generation of a topic, by partition.
 struct MessageIndex: Sendable {
     private(set) var partitions: [PartitionIndex] = []
+    /// The numbers of all partitions but the first ``searchedCount``. Most topics have no more, and save the memory.
     private var numbers: [Partition: Int] = [:]
+    private static let searchedCount = 4
     private(set) var duplicates = DuplicateIndex()
     /// The newest version of each row, if the topic is a table.
     private(set) var rows = RowIndex()
@@ -141,7 +143,7 @@ struct MessageIndex: Sendable {
     }
 
     mutating func restore(_ partition: PartitionIndex) {
-        numbers[partition.partition] = partitions.count
+        if partitions.count >= Self.searchedCount { numbers[partition.partition] = partitions.count }
         partitions.append(partition)
     }
 
@@ -153,12 +155,14 @@ struct MessageIndex: Sendable {
         for number in partitions.indices { partitions[number].markTailLost() }
     }
 
-    func number(known partition: Partition) -> Int? { numbers[partition] }
+    func number(known partition: Partition) -> Int? {
+        partitions.indices.prefix(Self.searchedCount).first { partitions[$0].partition == partition }
+            ?? numbers[partition]
+    }
 
     private mutating func number(of partition: Partition) -> Int {
-        if let number = numbers[partition] { return number }
-        numbers[partition] = partitions.count
-        partitions.append(PartitionIndex(partition: partition))
+        if let number = self.number(known: partition) { return number }
+        restore(PartitionIndex(partition: partition))
         return partitions.count - 1
     }
 
@@ -216,7 +220,7 @@ struct MessageIndex: Sendable {
     /// message is not retained.
     @discardableResult
     mutating func move(_ partition: Partition, sequence: UInt64, to position: Int, size: Int) -> Bool {
-        guard let number = numbers[partition], let index = partitions[number].index(of: sequence) else { return false }
+        guard let number = self.number(known: partition), let index = partitions[number].index(of: sequence) else { return false }
         var entry = partitions[number][index]
         let flags = entry.flags
         (entry.position, entry.size, entry.flags) = (UInt32(position), UInt32(size), flags.subtracting(.damaged))
@@ -236,7 +240,7 @@ struct MessageIndex: Sendable {
 
     /// The entry with this offset, even if it is damaged.
     func entry(of partition: Partition, offset: UInt64) -> Entry? {
-        guard let number = numbers[partition] else { return nil }
+        guard let number = self.number(known: partition) else { return nil }
         let index = partitions[number].firstIndex { $0.offset >= offset }
         guard index < partitions[number].count, partitions[number][index].offset == offset else { return nil }
         return partitions[number][index]
@@ -244,7 +248,7 @@ struct MessageIndex: Sendable {
 
     /// The entry with this local sequence.
     func entry(of partition: Partition, sequence: UInt64) -> Entry? {
-        guard let number = numbers[partition], let index = partitions[number].index(of: sequence) else { return nil }
+        guard let number = self.number(known: partition), let index = partitions[number].index(of: sequence) else { return nil }
         return partitions[number][index]
     }
 
@@ -359,7 +363,7 @@ struct MessageIndex: Sendable {
 
     /// Removes empty partitions for which `isForgotten` returns true.
     mutating func forgetPartitions(where isForgotten: (PartitionIndex) -> Bool) {
-        let before = numbers
+        let before = partitions.map(\.partition)
         let kept = partitions.filter { !($0.isEmpty && isForgotten($0)) }
         guard kept.count < partitions.count else { return }
         partitions = []
@@ -367,7 +371,7 @@ struct MessageIndex: Sendable {
         for partition in kept { restore(partition) }
         // The other indexes refer to partitions by number.
         var renumbering: [Int: Int] = [:]
-        for (partition, number) in numbers { renumbering[before[partition]!] = number }
+        for (old, partition) in before.enumerated() { renumbering[old] = number(known: partition) }
         duplicates.renumber(renumbering)
         rows.renumber(renumbering)
     }
