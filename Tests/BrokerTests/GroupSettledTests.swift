@@ -42,6 +42,42 @@ extension GroupTests {
         #expect(givenAfterRestart(ledger) == ["1"])
     }
 
+    @Test("repeat nothing that was acknowledged right before a clean stop")
+    func cleanStop() {
+        let ledger = TestLedger()
+        let before = bench(ledger: ledger)
+        before.create("work")
+        let member = join(before, 0, acknowledges: true)
+        for number in 1...2 { before.publish("work", "\(number)") }
+        before.deliver()
+        var isIdle: [Bool] = []
+        for number in member.numbers {
+            before.send(.acknowledge(number), from: member.client)
+            before.settle()
+            before.run { isIdle.append($0.pauseGroups(at: before.now, into: &$1)) }
+        }
+        #expect(isIdle == [false, true])
+        before.publish("work", "3")
+        before.deliver()
+        #expect(givenAfterRestart(ledger) == ["3"])
+    }
+
+    @Test("get no messages while the node stops, and get them when the stop is cancelled")
+    func cancelledStop() {
+        let bench = bench()
+        bench.create("work")
+        let member = join(bench, 0, acknowledges: true)
+        bench.run { _ = $0.pauseGroups(at: bench.now, into: &$1) }
+        bench.publish("work", "1")
+        bench.deliver()
+        bench.wait(.seconds(2))
+        #expect(member.numbers.isEmpty)
+        bench.run { $0.resumeGroups(at: bench.now, into: &$1) }
+        bench.wait(.milliseconds(200))
+        bench.settle()
+        #expect(member.numbers.count == 1)
+    }
+
     /// A record of the group, as another node writes it.
     private func record(start: Cursor = Cursor(), done: Cursor = Cursor(), settled: String?) -> String {
         #"{"topic":"work","group":"g","generation":1,"start":"\#(start.compactText)","done":"\#(done.compactText)""#

@@ -222,22 +222,27 @@ def test_every_replicated_message_is_delivered_while_nodes_are_killed_in_turn(fr
     assert sum(count - 1 for count in deliveries(workers).values()) < 240
 
 
-def test_a_group_continues_at_its_position_after_a_restart_of_all_nodes(tmp_path, connect_client):
-    with Cluster(1) as cluster:
-        client = connect_client(cluster[0])
-        client.create(JOBS)
-        worker = Worker(connect_client(cluster[0]), JOBS, ack=True)
-        for number in range(100):
-            client.publish(JOBS, number, ack="stored")
-        eventually("all messages were delivered", lambda: len(worker.got) == 100)
-        eventually("the group's position is stored", lambda: len(client_records(cluster)) >= 2)
-        # Only messages acknowledged within the last second may be delivered again.
-        worker.client.close()
-        client.publish(JOBS, "while nobody was there", ack="stored")
-        cluster[0].stop()
-        cluster[0].start()
-        heir = Worker(connect_client(cluster[0]), JOBS, ack=True)
-        eventually("the message is delivered after the restart", lambda: "while nobody was there" in heir.data)
+@pytest.mark.parametrize("size", [1, 3])
+def test_a_clean_stop_repeats_no_acknowledged_message(size, connect_client):
+    """A single node continues the group after its restart. In a cluster, another node takes the group over."""
+    with Cluster(size) as cluster:
+        publisher, member = connect_client(cluster[0]), connect_client(cluster[0])
+        publisher.create(JOBS)
+        cluster.await_equal_vectors()
+        member.subscribe(JOBS, group="g", ack=True, ackTimeout=600_000)
+        for number in range(20):
+            publisher.replicate(JOBS, number)
+        # The first and the last message stay open.
+        for event in member.take(20)[1:-1]:
+            member.ask("ack", ackId=event["ackId"])
+        for client in (member, publisher):
+            client.close()
+        assert cluster[0].stop() == 0
+        if size == 1:
+            cluster[0].start()
+        heir = Worker(connect_client(cluster[-1]), JOBS, ack=True)
+        eventually("the last message is delivered again", lambda: 19 in heir.data)
+        assert set(heir.data) == {0, 19}
 
 
 @pytest.fixture
@@ -299,12 +304,6 @@ def test_acks_are_resent_if_they_cannot_reach_the_delivering_node(held_up, conne
     publisher.publish(JOBS, "next")
     eventually("the next message is delivered", lambda: heir.data[-1:] == ["next"])
     assert heir.data == ["next"] and len(worker.got) == 20
-
-
-def client_records(cluster):
-    """A list with one entry for each stored record of the group in the node's files."""
-    needle = b'"group":"g"'
-    return [1 for path in cluster[0].data.rglob("*") if path.is_file() for _ in range(path.read_bytes().count(needle))]
 
 
 def test_roost_sub_joins_a_group_and_acknowledges(node, connect_client, topic):

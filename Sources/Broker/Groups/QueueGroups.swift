@@ -35,6 +35,8 @@ package struct QueueGroups {
     private var dueAt = MonotonicTime.distantFuture
     /// When the changed records are written.
     private var recordsAt = MonotonicTime.distantFuture
+    /// Whether groups with acknowledgements get no more messages, because the node is about to stop.
+    private var isPaused = false
 
     package init(settings: ShardSettings, place: ShardLocation) {
         self.settings = settings
@@ -227,8 +229,8 @@ package struct QueueGroups {
     /// Sends waiting messages to members until no member has room.
     private mutating func dispatch(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard dispatchers[key] != nil else { return }
-        // Too many dead letters wait to be written. Nothing is dispatched, so that their number does not grow.
-        guard deadLetters.count < settings.groupWaiting else {
+        // If too many dead letters wait to be written, nothing is dispatched, so that their number does not grow.
+        guard deadLetters.count < settings.groupWaiting, !(isPaused && key.acknowledges) else {
             restless.insert(key)
             return
         }
@@ -399,6 +401,25 @@ package struct QueueGroups {
 
     /// Whether this loop dispatches messages to a group.
     package func contains(_ key: GroupKey) -> Bool { dispatchers[key] != nil }
+
+    // MARK: Stopping
+
+    /// Whether a member has not yet acknowledged a message that this loop has dispatched.
+    package var hasMessagesInFlight: Bool { !groupsOfDeliveries.isEmpty }
+
+    /// Stops dispatching to groups with acknowledgements, and makes their unwritten progress due now.
+    package mutating func pause(_ turn: inout Turn) {
+        isPaused = true
+        guard !changed.isEmpty else { return }
+        recordsAt = turn.now.monotonic
+        wake(at: recordsAt, &turn)
+    }
+
+    /// Dispatches messages again after ``pause(_:)``.
+    package mutating func resume(_ turn: inout Turn) {
+        isPaused = false
+        wake(at: turn.now.monotonic, &turn)
+    }
 
     // MARK: Nodes that join and leave
 

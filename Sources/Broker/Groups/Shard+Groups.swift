@@ -8,6 +8,24 @@ extension Shard {
         groups.loadProgress(&topics, &turn)
     }
 
+    /// Prepares a clean stop: groups with acknowledgements get no more messages, and their progress is written now.
+    ///
+    /// - Returns: whether no message is in flight. If one is, call this again to write later acknowledgements.
+    package mutating func pauseGroups(at now: Now, into effects: inout [ShardEffect]) -> Bool {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        groups.pause(&turn)
+        groupsAreDue(&turn)
+        return !groups.hasMessagesInFlight
+    }
+
+    /// Gives messages to groups again after a stop was cancelled.
+    package mutating func resumeGroups(at now: Now, into effects: inout [ShardEffect]) {
+        var turn = beginTurn(at: now, taking: &effects)
+        defer { endTurn(&turn, into: &effects) }
+        groups.resume(&turn)
+    }
+
     /// Does the scheduled work of the queue groups.
     mutating func groupsAreDue(_ turn: inout Turn) {
         guard groups.beginRound(at: turn.now.monotonic) else { return }

@@ -113,6 +113,13 @@ package struct Front: Sendable {
         for port in ports { await port.drain(within: window, nodes: nodes) }
     }
 
+    /// Pauses the queue groups of all loops and writes their progress. Returns whether no message is in flight.
+    package func pauseGroups() async -> Bool {
+        var isIdle = true
+        for port in ports { isIdle = await port.pauseGroups() && isIdle }
+        return isIdle
+    }
+
     /// Accepts clients again after a drain was cancelled.
     package func reopen() {
         gate.close(false)

@@ -398,7 +398,11 @@ package final class FrontLoop {
     }
 
     /// Undoes ``drain(within:nodes:)``. An operator's drain remains in effect.
-    func reopen() { isDraining = false }
+    func reopen() {
+        isDraining = false
+        shard.resumeGroups(at: settings.clock(), into: &effects)
+        executeEffects()
+    }
 
     /// Like ``drain(within:nodes:)``, but consoles stay, and the moves can be cancelled.
     func startOperatorDrain(within window: Duration, nodes: [String]) {
@@ -436,6 +440,12 @@ package final class FrontLoop {
                 })
         }
         return timers
+    }
+
+    /// Pauses the queue groups and writes their progress. Returns whether no message is in flight.
+    func pauseGroups() -> Bool {
+        defer { executeEffects() }
+        return shard.pauseGroups(at: settings.clock(), into: &effects)
     }
 
     /// Clients that are moved at about the same time get a random reconnect delay up to this.

@@ -143,6 +143,9 @@ package struct FrontPort: Sendable {
         _ = await ask { $0.drain(within: window, nodes: nodes) }
     }
 
+    /// Pauses the loop's queue groups and writes their progress. Returns whether no message is in flight.
+    package func pauseGroups() async -> Bool { await ask { $0.pauseGroups() } ?? true }
+
     /// Accepts clients again after a drain was cancelled.
     package func reopen() { run { $0.reopen() } }
 

@@ -13,6 +13,9 @@ struct NodeStop {
 
     /// How long to wait for pending HTTP responses. Longer than the timeout of `stored` and `replicated`.
     private static let answerLimit: Duration = .seconds(6)
+    /// How long to wait for acknowledgements from group members on other nodes. Another node delivers the remaining
+    /// messages again.
+    private static let groupLimit: Duration = .seconds(2)
 
     /// Moves the clients to other nodes, finishes pending responses, waits for peers to receive everything, and closes
     /// the node.
@@ -38,7 +41,8 @@ struct NodeStop {
         }
     }
 
-    /// Moves all clients to other nodes within `window`, and waits until they have disconnected.
+    /// Moves all clients to other nodes within `window`, and waits until they have disconnected. Then writes the
+    /// progress of the queue groups, so that the node that takes them over repeats no acknowledged message.
     static func drain(_ front: Front, _ engine: Engine, window: Duration) async {
         let nodes = await engine.clusterStatus().alternativeAddresses
         // Without another node, disconnect the clients at once.
@@ -46,6 +50,7 @@ struct NodeStop {
         // Do not wait longer for clients that ignore the close.
         let grace: Duration = nodes.isEmpty ? .seconds(1) : window + ClientConnection.moveLimit
         await wait(atMost: grace) { [front] in await front.clientCount() == 0 }
+        await wait(atMost: groupLimit) { [front] in await front.pauseGroups() }
     }
 
     private static func wait(atMost timeout: Duration, _ holds: @Sendable () async -> Bool) async {
