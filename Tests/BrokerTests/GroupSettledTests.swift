@@ -107,6 +107,27 @@ extension GroupTests {
         #expect(given(bench, member).map { $0.split(separator: " ")[3] } == ["5", "9"])
     }
 
+    @Test("record what was acknowledged before they leave a partition to a node that has started")
+    func handover() {
+        let (bench, member) = besides([TestLedger.origin(2)])
+        for number in 1...2 { bench.publishRemotely("work", "\(number)") }
+        func givenWhenAlone() -> [Substring] {
+            bench.peersAre([])
+            for _ in 0..<2 {
+                bench.wait(.seconds(2))
+                bench.settle()
+            }
+            return given(bench, member).map { $0.split(separator: " ")[3] }
+        }
+        #expect(givenWhenAlone() == ["1", "2"])
+        // One of these nodes gets the partition after a second.
+        bench.peersAre((3...40).map { TestLedger.origin($0) })
+        bench.wait(.milliseconds(500))
+        for number in member.numbers.prefix(1) { bench.send(.acknowledge(number), from: member.client) }
+        bench.wait(.seconds(2))
+        #expect(givenWhenAlone() == ["2"])
+    }
+
     @Test("that were made on two sides of a partition give out what lies between their beginnings")
     func beginnings() {
         let bench = bench()

@@ -367,8 +367,8 @@ package struct QueueGroups {
 
     /// Whether a round is due.
     ///
-    /// The shard then calls ``takeOver(_:_:)``, ``takeDeadLetters()``, ``takeRecords(_:_:)`` and ``endRound(_:_:)``, in
-    /// this order, and writes what they return.
+    /// The shard then calls ``takeRecordsBeforeTakeover(at:)``, ``takeOver(_:_:)``, ``takeDeadLetters()``,
+    /// ``takeRecords(_:_:)`` and ``endRound(_:_:)``, in this order, and writes what they return.
     package mutating func beginRound(at now: MonotonicTime) -> Bool {
         guard dueAt <= now else { return false }
         dueAt = .distantFuture
@@ -606,6 +606,11 @@ package struct QueueGroups {
         let changes = recordsAt <= now ? changedRecords() : []
         if reader.isStopped { reader.readNext(topics, &turn) }
         return changes
+    }
+
+    /// Returns the records to write before ``takeOver(_:_:)``, which forgets the progress in released partitions.
+    mutating func takeRecordsBeforeTakeover(at now: MonotonicTime) -> [GroupRecord] {
+        shares.dueAt <= now ? changedRecords() : []
     }
 
     private mutating func changedRecords() -> [GroupRecord] {

@@ -29,14 +29,17 @@ extension Shard {
     /// Does the scheduled work of the queue groups.
     mutating func groupsAreDue(_ turn: inout Turn) {
         guard groups.beginRound(at: turn.now.monotonic) else { return }
+        writeProgress(groups.takeRecordsBeforeTakeover(at: turn.now.monotonic), &turn)
         if let living = groups.takeOver(&topics, &turn) { memberships.forgetDeliveries(ofRunsExcept: living) }
         writeDeadLetters(&turn)
-        let records = groups.takeRecords(&topics, &turn)
-        if !records.isEmpty {
-            for case .failure in ledger.publish(records.map { $0.draft() }) { groups.recordsNotWritten(&turn) }
-        }
+        writeProgress(groups.takeRecords(&topics, &turn), &turn)
         deliver(ledger.drainMailbox(), &turn)
         groups.endRound(&topics, &turn)
+    }
+
+    private mutating func writeProgress(_ records: [GroupRecord], _ turn: inout Turn) {
+        guard !records.isEmpty else { return }
+        for case .failure in ledger.publish(records.map { $0.draft() }) { groups.recordsNotWritten(&turn) }
     }
 
     // MARK: Members
