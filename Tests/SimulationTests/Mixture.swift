@@ -16,6 +16,8 @@ struct Mixture {
     private let randomClients: RandomClients
     /// A table, and clients that keep copies of it.
     private let tableClients: TableClients
+    /// Jobs and requests. Only every tenth seed has them, because they make a run longer.
+    private let workClients: WorkClients?
 
     /// How long faults can start.
     private static let duration: Duration = .seconds(4)
@@ -30,6 +32,7 @@ struct Mixture {
         tableClients = TableClients(of: try TopicName("table"), in: world)
         let visited = try RandomClients.topics.flatMap { [try TopicName($0), try TopicName("$dead/\($0)")] }
         world.acknowledgements.ignored = Set([short, inMemory, contested] + visited)
+        workClients = world.seed % 10 == 5 ? try WorkClients(in: world) : nil
     }
 
     /// Runs the simulation and returns everything that is wrong.
@@ -38,6 +41,7 @@ struct Mixture {
     func run(flaw: VirtualNode.Flaw? = nil) -> [String] {
         start(flaw)
         if flaw == nil { tableClients.start(2) }
+        workClients?.start()
         var strict = world.clients(3, following: retained)
         if flaw == nil {
             let wide = VirtualClient("wide", in: world)
@@ -64,6 +68,7 @@ struct Mixture {
         let end = world.now + Self.duration
         while world.now < end {
             load(strict, tolerant)
+            workClients?.send()
             // These clients are not needed to find a planted bug.
             if flaw == nil {
                 randomClients.connectOne()
@@ -72,7 +77,8 @@ struct Mixture {
             }
             if world.random.chance(0.05) { runRandomOperation(strict + tolerant) }
         }
-        return check(strict, tolerant)
+        let problems = check(strict, tolerant)
+        return problems.isEmpty ? workClients?.check() ?? [] : problems
     }
 
     private func duration(upTo limit: Duration) -> Duration {
