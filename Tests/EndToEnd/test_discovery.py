@@ -57,12 +57,14 @@ def test_nodes_find_each_other_by_one_dns_name(tmp_path):
             node.end()
 
 
-def test_both_sides_log_a_wrong_cluster_key(tmp_path):
+@pytest.mark.parametrize("wrong", ["key", "name"])
+def test_both_sides_log_a_wrong_cluster_key_or_name(tmp_path, wrong):
     with Cluster(2) as cluster:
         other = tmp_path / "other.key"
         other.write_text(secrets.token_hex(32))
         other.chmod(0o600)
-        stranger = Node("stranger", tmp_path, "--cluster-key-file", str(other), "--join", cluster[0].gossip)
+        flags = [str(other)] if wrong == "key" else [str(cluster.key), "--cluster", "other"]
+        stranger = Node("stranger", tmp_path, "--cluster-key-file", *flags, "--join", cluster[0].gossip)
         try:
             stranger.start()
             eventually("it logs that no node answers", lambda: "no other node has answered" in stranger.tail())

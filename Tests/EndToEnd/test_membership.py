@@ -187,6 +187,26 @@ def test_roost_cluster_forget_removes_a_dead_member(fresh_three):
     assert "node-3" not in [line.split()[0] for line in run().stdout.splitlines() if " left " not in line]
 
 
+def test_members_that_lost_their_data_have_separate_metrics_and_are_forgotten_at_once(fresh_three):
+    a, b, c = fresh_three
+
+    def states():
+        return sorted(each["state"] for each in status(a)["members"] if each["state"] != "left")
+
+    for dead in (1, 2):
+        fresh_three.await_equal_vectors()
+        c.kill()
+        shutil.rmtree(c.data)
+        c.start()
+        eventually("the former member is dead", lambda: states() == ["alive"] * 3 + ["dead"] * dead)
+    series = [line.rsplit(" ", 1)[0] for line in a.get("/metrics").splitlines() if line.startswith("roost_")]
+    assert len(series) == len(set(series)) and sum('peer="node-3"' in each for each in series) >= 2
+    command = [str(BINARY), "cluster", "forget", "--dead", "--url", f"http://{a.front}"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT)
+    assert done.returncode == 0 and done.stdout.count("is forgotten") == 2, done.stderr
+    eventually("only the living members remain", lambda: states() == ["alive"] * 3)
+
+
 def clone(node, folder, *flags):
     """Copies a node's data directory, and creates a node that uses the copy at other addresses."""
     copy = Node(node.name + "-copy", folder, *flags)
