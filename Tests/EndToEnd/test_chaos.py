@@ -1,9 +1,11 @@
 """Injects faults into real nodes, and tests that Tools/chaos finds violated guarantees."""
 
+import asyncio
 import os
 import subprocess
 import sys
 from copy import deepcopy
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -11,7 +13,7 @@ from cluster import BINARY, ROOT
 
 sys.path.insert(0, str(ROOT / "Tools/lib"))
 from chaos import checker, figures, plan, scenarios  # noqa: E402
-from chaos.features.jobs import Jobs  # noqa: E402
+from chaos.features.jobs import Jobs, Worker  # noqa: E402
 from chaos.features.presence import Presence  # noqa: E402
 from chaos.features.requests import Requests  # noqa: E402
 from chaos.features.schedules import Schedules  # noqa: E402
@@ -301,6 +303,14 @@ def test_the_check_of_jobs_finds_unfinished_jobs_and_dead_letters(worked):
     assert broken(Jobs(), worked, nobody) == "", "the node may have received the ack"
     worked.others["worker-0"][1]["what"] = "late"
     assert "1 jobs were never done: publisher-1-1" in broken(Jobs(), worked, nobody)
+
+
+def test_a_member_records_an_ack_whose_response_it_does_not_wait_for():
+    worker = Worker(Mock(), 1, published=set(), done=set())
+    leaving = Mock(over=asyncio.Event(), ask=AsyncMock(side_effect=asyncio.CancelledError))
+    with pytest.raises(asyncio.CancelledError):
+        worker._acknowledge(leaving, "job", "1").send(None)
+    assert worker.done == {"job"} and worker.record.write.call_args.args[0]["what"] == "unanswered"
 
 
 def test_the_check_of_jobs_finds_a_job_that_is_redelivered_although_no_fault_explains_it(worked):

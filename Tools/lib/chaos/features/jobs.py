@@ -5,7 +5,6 @@ import math
 from collections import defaultdict
 
 from chaos.checker import Violation, acknowledged, some
-from chaos.connection import Unanswered
 from chaos.features.feature import Feature
 from chaos.publisher import Publisher
 from chaos.reader import Reader
@@ -115,14 +114,18 @@ class Worker(Wanderer):
         await self._acknowledge(opened, job, ident)
 
     async def _acknowledge(self, opened, job, ident):
+        if opened.over.is_set():
+            return
+        # The node may count an ack whose response is lost. This includes a task that is cancelled because the member
+        # moves to another node.
+        outcome = "unanswered"
         try:
             answer = await opened.ask("ack", ackId=ident)
             outcome = "done" if answer["ok"] else "late"
-        except (Unanswered, TimeoutError):
-            outcome = "unanswered"
-        if outcome != "late":
-            self.done.add(job)
-        self.write(outcome, job=job)
+        finally:
+            if outcome != "late":
+                self.done.add(job)
+            self.write(outcome, job=job)
 
     async def finish(self):
         while not self.published <= self.done:
