@@ -4,6 +4,27 @@ import Testing
 
 @Suite("Requests")
 struct RequestScenarios {
+    @Test("reach a responder within 5 s after a partition, although the load never pauses")
+    func healUnderLoad() throws {
+        let (topic, busy) = (try TopicName("help"), try TopicName("busy"))
+        SimulationSeeds.run { world in
+            world.startCluster(of: 3)
+            for name in [topic, busy] { world.create(name, on: 0) }
+            world.run(for: .seconds(1))
+            let clients = RequestClients(of: topic, in: world)
+            clients.join(on: 2)
+            world.run(for: .seconds(1))
+            // The responder's node is considered dead, so the others drop what it has announced.
+            for node in 0..<2 { world.cutPair(node, 2) }
+            world.load([busy], for: .seconds(6), named: "apart")
+            world.network.heal()
+            world.load([busy], for: .seconds(5), named: "healed")
+            let asked = clients.ask(1, on: 0) + clients.ask(1, on: 1)
+            world.load([busy], for: .seconds(1), named: "asked")
+            return asked.filter { clients.outcomes[$0]?.result != "answered" }.map { "\($0) was not answered" }
+        }
+    }
+
     @Test("reach a reachable responder or fail quickly while two nodes cannot reach each other")
     func partialCut() throws {
         let topic = try TopicName("help")

@@ -20,7 +20,7 @@ extension Replication {
     ///
     /// - Parameter digest: the hash that the peer compares with its own.
     mutating func advance(_ index: LaneIndex, digest: UInt64, in turn: inout ReplicationTurn) {
-        let lastSent = lanes[index].lastSent
+        let isPulseDue = lanes[index].takePulse(after: settings.pulseInterval, at: turn.now)
         let isIdle = lanes[index].isIdle(for: settings.stallInterval, at: turn.now) && lanes[index].room(settings) > 0
         resend(index, in: &turn)
         if lanes[index].needsConnection(after: settings.cycleInterval, at: turn.now) { reconnect(index, in: &turn) }
@@ -36,7 +36,7 @@ extension Replication {
             // The peer acknowledges only numbered frames. An idle lane sends one to check that it still reaches the
             // peer.
             lanes[index].append(pulse)
-        } else if turn.now - lastSent >= settings.pulseInterval {
+        } else if isPulseDue {
             sendUnsequenced([pulse], on: index, in: &turn)
         }
     }
@@ -96,7 +96,7 @@ extension Replication {
     }
 
     private mutating func send(_ sequence: UInt64, _ body: [UInt8], on index: LaneIndex, in turn: inout ReplicationTurn) {
-        let frame = lanes[index].frame(sequence, body, credit: credit(on: index), at: turn.now)
+        let frame = lanes[index].frame(sequence, body, credit: credit(on: index))
         precondition(frame.count <= settings.frameLimit, "every frame fits the bus: its body takes nothing larger")
         turn.effects.append(.send(lanes[index].peer, frame))
     }

@@ -16,7 +16,7 @@ package struct ReplicationSettings: Sendable {
     package var tailBytes = 8 * 1_024 * 1_024
     /// How many bytes are read from the log at once, for peers that are behind.
     package var readBytes = 256 * 1_024
-    /// How often a lane sends a pulse when it sends nothing else.
+    /// How often a lane sends a pulse.
     package var pulseInterval: Duration = .milliseconds(250)
     /// How often a peer gets the time on this node's clock.
     package var clockInterval: Duration = .seconds(10)

@@ -251,6 +251,24 @@ struct LaneTests {
         #expect(bench.left.outages == ["down"])
     }
 
+    @Test("sends pulses although it is never idle")
+    func busyLane() throws {
+        var bench = bench()
+        var pulses = 0
+        for step in 1...16 {
+            let now = MonotonicTime.zero + .milliseconds(Int64(step) * 125)
+            bench.left.act(at: now) { [ledger = bench.left.ledger] _, _ in
+                _ = ledger.sequencer.publish(draft(), at: ledger.wall, into: &ledger.batch)
+            }
+            bench.left.advance(to: now)
+            for frame in bench.left.frames {
+                for case .pulse in try LaneFrame.decode(frame, versions: .spoken).items { pulses += 1 }
+            }
+            bench.settle(at: now)
+        }
+        #expect(pulses == 8)
+    }
+
     @Test("that is idle keeps its connection, and nobody is told of it")
     func idleLane() {
         var bench = bench()

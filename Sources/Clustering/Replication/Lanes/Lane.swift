@@ -28,7 +28,7 @@ struct Lane {
     /// Whether frames currently fail to pass in at least one direction. Membership may still consider the peer alive.
     var isSilent = false
     private(set) var lastHeard: MonotonicTime
-    private(set) var lastSent: MonotonicTime
+    private var lastPulse: MonotonicTime
     private var lastReconnect: MonotonicTime
 
     init(peer: NodeID, boot: Boot, version: UInt8, at now: MonotonicTime) {
@@ -37,7 +37,7 @@ struct Lane {
         self.version = version
         window = SendWindow(at: now)
         lastHeard = now
-        lastSent = now
+        lastPulse = now
         lastReconnect = now
     }
 
@@ -62,6 +62,16 @@ struct Lane {
 
     /// Notes that a new connection is being opened.
     mutating func reconnected(at now: MonotonicTime) { lastReconnect = now }
+
+    /// Whether to send a pulse now, because the last one was `interval` ago. If so, the pulse counts as sent.
+    ///
+    /// Other frames do not replace it. Only a pulse tells the peer that this node lacks its announcements, or records
+    /// of a third node.
+    mutating func takePulse(after interval: Duration, at now: MonotonicTime) -> Bool {
+        guard now - lastPulse >= interval else { return false }
+        lastPulse = now
+        return true
+    }
 
     // MARK: Receiving
 
@@ -142,12 +152,11 @@ struct Lane {
     /// Encodes a frame with the current acknowledgements.
     ///
     /// - Parameter sequence: the number of the frame; 0 if the frame may be lost.
-    mutating func frame(_ sequence: UInt64, _ body: [UInt8], credit: UInt64, at now: MonotonicTime) -> [UInt8] {
+    mutating func frame(_ sequence: UInt64, _ body: [UInt8], credit: UInt64) -> [UInt8] {
         let header = LaneFrame(
             version: version, sequence: sequence, received: inbound.received, durable: inbound.durable, credit: credit,
             items: [])
         inbound.acknowledged()
-        lastSent = now
         return header.encode() + body
     }
 
