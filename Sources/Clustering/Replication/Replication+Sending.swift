@@ -50,7 +50,9 @@ extension Replication {
 
     /// Sends frames to a peer while its window has room.
     private mutating func sendFrames(_ index: LaneIndex, in turn: inout ReplicationTurn) {
-        guard lanes[index].isReachable else { return }
+        let isStalled = lanes[index].window.isStalled(
+            frames: settings.maximumStalledFrames, for: settings.stallInterval, at: turn.now)
+        guard lanes[index].isReachable, !isStalled else { return }
         while lanes[index].room(settings) > 0 {
             addAnnouncements(to: index)
             var body = FrameBody(version: lanes[index].version, frameLimit: settings.frameLimit)

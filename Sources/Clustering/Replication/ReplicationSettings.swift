@@ -47,6 +47,9 @@ package struct ReplicationSettings: Sendable {
     /// The maximum number of frames per direction that are received but not synced. When it is reached, this node sends
     /// no more frames and gives the peer no credit.
     package var maximumUnsyncedFrames = 65_536
+    /// How many frames may be in flight to a peer that has received none for ``stallInterval``. Further records wait,
+    /// and are sent in large frames later. Otherwise a long partition would end with thousands of small frames.
+    package var maximumStalledFrames = 256
     /// How many bytes of records may wait to be synced on this node before peers get no credit.
     package var unsyncedBytes = 64 * 1_024 * 1_024
     /// How long missing messages of a memory topic are requested before they are reported as lost.

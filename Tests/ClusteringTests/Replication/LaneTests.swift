@@ -251,6 +251,21 @@ struct LaneTests {
         #expect(bench.left.outages == ["down"])
     }
 
+    @Test("collects records in large frames while the peer receives nothing")
+    func stalledLane() {
+        var bench = bench()
+        publish(ReplicationSettings().maximumStalledFrames, on: &bench.left)
+        let (sent, later) = (bench.left.replication.counters.framesSent, MonotonicTime.zero + .seconds(1))
+        for _ in 0..<100 {
+            bench.left.act(at: later) { [ledger = bench.left.ledger] _, _ in
+                _ = ledger.sequencer.publish(draft(), at: ledger.wall, into: &ledger.batch)
+            }
+        }
+        #expect(bench.left.replication.counters.framesSent == sent)
+        bench.settle(at: later)
+        #expect(vectorsAreEqual(bench) && bench.left.replication.counters.framesSent == sent + 1)
+    }
+
     @Test("sends pulses although it is never idle")
     func busyLane() throws {
         var bench = bench()

@@ -89,6 +89,11 @@ package struct SendWindow {
     /// How long no frame has reached the peer although some were sent.
     package func silence(at now: MonotonicTime) -> Duration { unreceived.isEmpty ? .zero : now - lastReceipt }
 
+    /// Whether at least `frames` frames are in flight, and none has reached the peer for this long.
+    package func isStalled(frames: Int, for time: Duration, at now: MonotonicTime) -> Bool {
+        unreceived.count >= frames && silence(at: now) >= time
+    }
+
     /// Whether the peer has received all frames, and the last one at least this long ago.
     package func isIdle(for time: Duration, at now: MonotonicTime) -> Bool {
         unreceived.isEmpty && now - lastReceipt >= time
