@@ -44,9 +44,9 @@ def chaos(*words):
 
 def test_five_minutes_of_mixed_faults_violate_no_guarantee():
     # The seed is fixed, so that results of different changes can be compared; Tools/chaos uses random ones. Nothing is
-    # timed. Features other than plain topics are excluded, because these faults are known to violate some of their
-    # guarantees. Tools/chaos shows which.
-    code, output = chaos("--minutes", str(MINUTES), "--seed", MIXED_SEED, "--untimed", "--features", "none")
+    # timed. Jobs, requests and schedules are excluded, because their checks assume that a node without a fault reacts
+    # within seconds. On a busy machine, it does not.
+    code, output = chaos("--minutes", str(MINUTES), "--seed", MIXED_SEED, "--untimed", "--features", "tables,presence")
     assert code == 0, output
 
 
