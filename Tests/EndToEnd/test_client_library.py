@@ -557,3 +557,32 @@ def test_members_of_a_group_share_the_messages_and_acknowledge_them(node, script
         say("got", all().sort((a, b) => a - b));
     """)
     assert program.of("got") == [list(range(20))]
+
+
+def test_acks_and_replies_for_a_lost_connection_are_not_sent_to_the_next_node(fresh_three, script, connect_client):
+    """`ackId` and `replyTo` are valid only on the connection that delivered them."""
+    for name in ("jobs", "prices"):
+        connect_client(fresh_three[0]).create(name)
+    fresh_three.await_equal_vectors()
+    program = script.start(fresh_three, """
+        const finish = [];
+        const work = () => new Promise((resolve) => finish.push(resolve));
+        roost.on("error", (error) => say("error", error.code));
+        await roost.consume("jobs", "workers", work);
+        await roost.respond("prices", work);
+        await roost.publish("jobs", 1);
+        const asked = code(roost.request("prices", "tea"));
+        await until(() => finish.length === 2);
+        say("working");
+        await asked;
+        await roost.ping();
+        finish[0]();
+        finish[1]();
+        await roost.ping();
+        await roost.ping();
+        say("sent", sockets.at(-1).frames.map((each) => JSON.parse(each).method));
+    """)  # fmt: skip
+    program.until("working")
+    fresh_three[0].kill()
+    assert not {"ack", "reply"} & set(program.until("sent")[0])
+    assert program.of("error") == ["DISCONNECTED"] * 2

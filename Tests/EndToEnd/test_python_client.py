@@ -436,6 +436,41 @@ def test_members_of_a_group_share_the_messages_and_acknowledge_them(node, topic)
     run(main)
 
 
+@pytest.mark.parametrize("kind", ["ack", "reply"])
+def test_an_answer_for_a_lost_connection_is_not_sent_to_the_next_node(fresh_three, topic, kind):
+    """`ackId` and `replyTo` are valid only on the connection that delivered them."""
+
+    async def main():
+        async with Roost([node.url for node in fresh_three]) as roost:
+            await roost.create_topic(topic)
+            fresh_three.await_equal_vectors()
+            working, errors = {}, []
+            roost.on("error", errors.append)
+
+            async def work(message):
+                finished = asyncio.Event()
+                working.setdefault(message.data, finished)  # a redelivered job never finishes
+                await finished.wait()
+                return message.data
+
+            send = roost.publish if kind == "ack" else roost.request
+            worker = await (roost.consume(topic, "workers", work) if kind == "ack" else roost.respond(topic, work))
+            old = asyncio.create_task(send(topic, "old"))
+            await until(lambda: "old" in working)
+            fresh_three[0].kill()
+            await until(lambda: worker.live and roost.session.node != fresh_three[0].name)
+            await asyncio.gather(old, return_exceptions=True)
+            new = asyncio.create_task(send(topic, "new"))
+            await until(lambda: "new" in working)
+            for name in ("old", "new"):
+                working[name].set()
+                await roost.ping()
+            assert await new == "new" or kind == "ack"
+            assert [error.code for error in errors] == ["DISCONNECTED"]
+
+    run(main)
+
+
 def test_the_client_refuses_invalid_messages_and_sends_the_others(node, topic):
     deep = 0
     for _ in range(70):

@@ -208,6 +208,15 @@ function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
 
   const ask = (input, ...values) => new Promise((resolve, reject) => step(input, { resolve, reject }, ...values));
 
+  /** Returns a function that sends an ack or a reply. Their ids are valid only on the current connection. */
+  const answerer = (method) => {
+    const own = attempt;
+    return async (attributes) => {
+      if (attempt !== own) throw new RoostError("DISCONNECTED", `The connection ended before the ${method}.`);
+      return ask("request", method, attributes, { isOwn: true });
+    };
+  };
+
   const effects = {
     async connect(url) {
       const own = (attempt = {});
@@ -246,19 +255,21 @@ function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
     tell(subscription, name, value) {
       if (subscription.isEnded && name !== "onEnd") return; // another listener has just ended it
       guard(async () => {
+        const acknowledge = value.ackId && answerer("ack");
         await subscription.options[name]?.(value, subscription);
-        if (value.ackId) await ask("request", "ack", { ackId: value.ackId }, ONCE);
+        await acknowledge?.({ ackId: value.ackId });
       });
     },
     respond({ options }, { replyTo, data, ...request }) {
-      const reply = (answer) => ask("request", "reply", { replyTo, ...answer }, ONCE);
+      const send = answerer("reply");
+      const reply = (answer) => send({ replyTo, ...answer });
       request.reply = (message) => reply({ message, done: false });
       guard(async () => {
         try {
           await reply({ message: await options.onRequest(data, request) });
         } catch (error) {
           effects.emit("error", error);
-          await reply({ error: wordsOf(error).slice(0, FAILURE_LIMIT) });
+          await reply({ error: wordsOf(error).slice(0, FAILURE_LIMIT) }).catch(() => {}); // one report is enough
         }
       });
     },

@@ -203,21 +203,29 @@ class Driver:
             if value and not reader.inbox.has_reader:
                 self.listeners.run(reader.functions.get("end") or self.listeners.fail, value)
 
+    async def _answer(self, connection: Connection | None, method: str, attributes: dict[str, Any]) -> None:
+        """Sends an ack or a reply. Its id is valid only on the connection that delivered the message."""
+        if connection is not self._connection:
+            raise RoostError("DISCONNECTED", f"The connection ended before the {method}.")
+        await self.request(method, attributes, once=True, internal=True)
+
     def _consume(self, follower: Follower, frame: dict[str, Any]) -> None:
         on_event = self.readers[follower].functions["consume"]
+        connection = self._connection
 
         async def consume() -> None:
             await outcome(on_event(Event.from_frame(frame)))
             if "ackId" in frame:
-                await self.request("ack", {"ackId": frame["ackId"]}, once=True)
+                await self._answer(connection, "ack", {"ackId": frame["ackId"]})
 
         self.listeners.start(consume())
 
     def _respond(self, follower: Follower, frame: dict[str, Any]) -> None:
         answer = self.readers[follower].functions["respond"]
+        connection = self._connection
 
         async def reply(**attributes: Any) -> None:
-            await self.request("reply", {"replyTo": frame["replyTo"], **attributes}, once=True)
+            await self._answer(connection, "reply", {"replyTo": frame["replyTo"], **attributes})
 
         async def reply_in_part(part: Any) -> None:
             await reply(message=part, done=False)

@@ -155,9 +155,10 @@ class Machine:
         *,
         once: bool = False,
         silent: bool = False,
+        internal: bool = False,
         timeout: float | None = None,
     ) -> None:
-        """Sends a request when its turn comes."""
+        """Sends a request when its turn comes. An `internal` request ends with the connection, even if it waits."""
 
         def done(error: RoostError | None, data: Any, strikes: int = 0) -> None:
             if error:
@@ -169,7 +170,7 @@ class Machine:
         if len(self.outbox) >= self._outbox_limit:
             return done(RoostError("OUTBOX_FULL", f"{self._outbox_limit} requests wait for an answer."), None)
         deadline = self.now + (self._timeout if timeout is None else timeout)
-        self._add(Request(method, attributes, done, deadline, call, once=once, silent=silent))
+        self._add(Request(method, attributes, done, deadline, call, once=once, silent=silent, internal=internal))
 
     def subscribe(self, call: Any, follower: Follower) -> None:
         timeout = follower.options.timeout
