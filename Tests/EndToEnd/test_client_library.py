@@ -586,3 +586,16 @@ def test_acks_and_replies_for_a_lost_connection_are_not_sent_to_the_next_node(fr
     fresh_three[0].kill()
     assert not {"ack", "reply"} & set(program.until("sent")[0])
     assert program.of("error") == ["DISCONNECTED"] * 2
+
+
+def test_the_client_tries_the_next_node_if_a_socket_reports_an_error_and_no_close(node, script):
+    """The WebSocket of Node 22 does this if it cannot connect."""
+    program = script([node], """
+        class WithoutClose extends WebSocket {
+          set onclose(listener) {}
+        }
+        const other = client({ nodes: ["127.0.0.1:9", ...nodes], WebSocket: WithoutClose });
+        other.on("disconnected", ({ code, reason }) => say("disconnected", [code, reason]));
+        await other.ping();
+    """)
+    assert program.of("disconnected") == [[1006, ""]], "the client must not wait for its timeout"

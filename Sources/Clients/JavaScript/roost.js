@@ -233,10 +233,14 @@ function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
         if (attempt !== own) return;
         step("dialing");
         socket = new WebSocket(url);
-        socket.onopen = () => stepOwn("opened", machine.canRenew ? fetched : token); // the newest
+        // The WebSocket of Node 22 has no close event if it cannot connect.
+        socket.onerror = () => stepOwn("closed", 1006);
+        socket.onopen = () => {
+          socket.onerror = () => {}; // a close event follows, with the code
+          stepOwn("opened", machine.canRenew ? fetched : token); // the newest
+        };
         socket.onmessage = ({ data }) => stepOwn("received", data);
         socket.onclose = ({ code, reason }) => stepOwn("closed", code, reason);
-        socket.onerror = () => {}; // a close always follows
       } catch (error) {
         if (!meaning) effects.emit("error", error); // of a token the machine tells
         stepOwn("closed", 1006, meaning + wordsOf(error));
