@@ -383,7 +383,7 @@ def test_errors_for_wrong_arguments_show_the_correct_form():
         return str(error.value)
 
     for make in (Roost, Publisher):
-        assert "write 'ws://localhost:6336'" in told(lambda: make("localhost:6336"))
+        assert "ws://127.0.0.1:6336" in told(lambda: make("localhost:port"))
         assert "write 'ws://'" in told(lambda: make(["ftp://a"]))
         assert "tokn" in told(lambda: make("ws://a", tokn=1))
         assert "leave out the parentheses" in told(lambda: make("ws://a", token=fetch()))
@@ -403,6 +403,10 @@ def test_errors_for_wrong_arguments_show_the_correct_form():
         assert "disconnected" in told(lambda: roost.on("disconnect", print))
 
     run(main)
+
+
+def test_an_address_without_a_scheme_uses_ws():
+    assert Roost(["localhost:6336", "[::1]:6337"]).nodes == ["ws://localhost:6336/live", "ws://[::1]:6337/live"]
 
 
 def test_invalid_addresses_of_members_are_ignored():

@@ -18,7 +18,7 @@ def live_url(address: str) -> str:
     if not isinstance(address, str):
         raise RoostError("INVALID_MESSAGE", f"{address!r} is no address: write a text such as {EXAMPLE!r}.")
     try:
-        parts = urlsplit(address)
+        parts = urlsplit(address if "://" in address else f"ws://{address}")
         scheme, port = SCHEMES[parts.scheme], parts.port
     except (KeyError, ValueError):
         parts, scheme, port = SplitResult("", "", "", "", ""), "", None
@@ -34,8 +34,6 @@ def live_url(address: str) -> str:
 def _trouble(address: str) -> str:
     """What is wrong with an address, and what would be right."""
     scheme, separator, _ = address.partition("://")
-    if address and not separator:
-        return f"{address!r} has no scheme: write 'ws://{address}', or 'wss://{address}' for TLS."
     if separator and scheme not in SCHEMES:
         return f"{address!r} begins with {scheme + separator!r}: write 'ws://', or 'wss://' for TLS."
     return f"{address!r} is no address of a node, such as {EXAMPLE!r}."
