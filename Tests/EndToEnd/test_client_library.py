@@ -599,3 +599,13 @@ def test_the_client_tries_the_next_node_if_a_socket_reports_an_error_and_no_clos
         await other.ping();
     """)
     assert program.of("disconnected") == [[1006, ""]], "the client must not wait for its timeout"
+
+
+def test_exist_ok_ignores_only_that_the_topic_exists(node, script):
+    program = script([node], """
+        const create = (name) => roost.createTopic(name, { existOk: true });
+        say("created", [(await create(topic)).created, (await create(topic)).created]);
+        say("codes", [await code(roost.createTopic(topic)), await code(create("a/#"))]);
+    """)
+    assert program.of("created") == [[True, False]]
+    assert program.of("codes") == [["TOPIC_EXISTS", "INVALID_MESSAGE"]]

@@ -221,7 +221,17 @@ export class Roost {
   /** Who is in a topic, without being a member. */
   presence(topic: string): Promise<{ members?: Member[]; count: number }>;
   setPresence(topic: string, state: unknown): Promise<void>;
-  createTopic(name: string, options?: Record<string, unknown>): Promise<{ topicName: string; created: boolean }>;
+  /** Creates a topic. With `existOk`, an existing topic stays as it is, and `created` is false. */
+  createTopic(
+    name: string,
+    options?: {
+      existOk?: boolean;
+      kind?: "stream" | "table";
+      durability?: "disk" | "memory";
+      retention?: { messages?: number; bytes?: number; seconds?: number };
+      [attribute: string]: unknown;
+    },
+  ): Promise<{ topicName: string; created: boolean }>;
   destroyTopic(name: string): Promise<{ topicName: string; destroyed: boolean }>;
   listTopics(options?: { filter?: string; limit?: number; after?: string }): Promise<{ topics: any[]; more: boolean }>;
   getTopic(name: string): Promise<any>;

@@ -131,8 +131,13 @@ export class Roost {
     }
   }
 
-  createTopic(topicName, options) {
-    return this.call("create-topic", { topicName, ...options }, ONCE);
+  async createTopic(topicName, { existOk, ...options } = {}) {
+    try {
+      return await this.call("create-topic", { topicName, ...options }, { once: !existOk });
+    } catch (error) {
+      if (!existOk || error.code !== "TOPIC_EXISTS") throw error;
+      return { topicName, created: false };
+    }
   }
 
   destroyTopic(topicName) {

@@ -277,7 +277,7 @@ class Roost:
             "owner": owner,
         }
         try:
-            await self.call("create-topic", {"topicName": name, **_given(optional)}, once=True)
+            await self.call("create-topic", {"topicName": name, **_given(optional)}, once=not exist_ok)
         except RoostError as error:
             if error.code != "TOPIC_EXISTS" or not exist_ok:
                 raise
