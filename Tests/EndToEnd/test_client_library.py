@@ -439,6 +439,9 @@ WRONG = {
     "roost.subscribe(topic, { onMessage: say })": ['"onMessage"', "onEvent"],
     "roost.consume(topic, 'group', say, { timeoutMs: 1 })": ['"timeoutMs"', "ackTimeout"],
     "roost.publish(topic, 1, { acks: 'stored' })": ['"acks"', "ack"],
+    "roost.request(topic, 1, { timeoutMs: 1 })": ['"timeoutMs"', "onReply"],
+    "roost.listTopics({ prefix: 'chat' })": ['"prefix"', "filter"],
+    "roost.createTopic('a', { historySize: 1 })": ['"historySize"', "retention"],
     "roost.history(topic, { last: 1 })": ['"last"', "limit"],
 }
 

@@ -229,7 +229,8 @@ export class Roost {
       kind?: "stream" | "table";
       durability?: "disk" | "memory";
       retention?: { messages?: number; bytes?: number; seconds?: number };
-      [attribute: string]: unknown;
+      permission?: number;
+      owner?: string;
     },
   ): Promise<{ topicName: string; created: boolean }>;
   destroyTopic(name: string): Promise<{ topicName: string; destroyed: boolean }>;

@@ -107,7 +107,9 @@ export class Roost {
     return this.subscribe(topic, { onRequest });
   }
 
-  async request(topicName, message, { timeout = 30_000, onReply } = {}) {
+  async request(topicName, message, options = {}) {
+    check(options, "timeout, onReply");
+    const { timeout = 30_000, onReply } = options;
     let last;
     await this.call("request", { topicName, message, timeout }, {
       once: true,
@@ -131,7 +133,9 @@ export class Roost {
     }
   }
 
-  async createTopic(topicName, { existOk, ...options } = {}) {
+  async createTopic(topicName, given = {}) {
+    check(given, "existOk, kind, durability, retention, permission, owner");
+    const { existOk, ...options } = given;
     try {
       return await this.call("create-topic", { topicName, ...options }, { once: !existOk });
     } catch (error) {
@@ -144,7 +148,8 @@ export class Roost {
     return this.call("destroy-topic", { topicName }, ONCE);
   }
 
-  listTopics(options) {
+  async listTopics(options) {
+    check(options, "filter, limit, after");
     return this.call("list-topic", options);
   }
 
