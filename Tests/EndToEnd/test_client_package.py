@@ -37,7 +37,8 @@ window.heard = [];
 function Room({ topic }) {
   const onEvent = (event) => heard.push(event.data);
   const { events, isLive, error } = useTopic(roost, topic, { since: { last: 10 }, onEvent });
-  const { members } = usePresence(roost, topic, { name: "Ann" });
+  const { members, setTyping } = usePresence(roost, topic, { name: "Ann" });
+  window.setTyping = setTyping;
   const names = members.map((member) => member.state?.name ?? "?");
   renders.push([topic, ...events.map((event) => event.topic)]);
   return make("p", null, JSON.stringify([isLive, events.map((event) => event.data), names, error?.code]));
@@ -214,3 +215,19 @@ def test_react_hooks_switch_topics_without_leaving_anything_behind(node, room, c
     browser.run(f"enter({json.dumps(topic)})")
     shows(browser, True, [topic], ["Ann"])
     assert browser.trouble == []
+
+
+@needs_npm
+@needs_chromium
+@needs_react
+def test_a_react_component_reports_typing(node, room, connect_client, browser, topic):
+    other = connect_client(node)
+    other.create(topic)
+    room(node, topic)
+    shows(browser, True, [], ["Ann"])
+    other.subscribe(topic, presence=True)
+    for is_typing, event in (("true", "start"), ("false", "stop")):
+        browser.run(f"setTyping({is_typing})")
+        while (frame := other.other())["type"] != "typing":
+            pass
+        assert frame["event"] == event

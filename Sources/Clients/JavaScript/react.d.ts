@@ -21,4 +21,12 @@ export function usePresence<State = any>(
   roost: Roost | null | undefined,
   topic: string | null | undefined,
   state?: State,
-): { members: Member<State>[]; count: number; typists: Member[]; isLive: boolean; error: Error | null };
+): {
+  members: Member<State>[];
+  count: number;
+  typists: Member[];
+  /** Tells the other members that the user has started or stopped typing. */
+  setTyping(isTyping: boolean): void;
+  isLive: boolean;
+  error: Error | null;
+};

@@ -36,7 +36,9 @@ export function usePresence(roost, topic, state) {
     // After it has ended there is nobody to say it to.
     if (value.isLive && text !== undefined) subscription.current?.setPresence(JSON.parse(text)).catch(() => {});
   }, [value.isLive, text]);
-  return value;
+  // A failure does not matter: the next key repeats the call, and typing ends by itself.
+  const [setTyping] = useState(() => (isTyping) => void subscription.current?.typing(isTyping).catch(() => {}));
+  return { ...value, setTyping };
 }
 
 /** Subscribes with the options that `listeners` makes, and anew when `key` is another. Returns what they `update`. */
