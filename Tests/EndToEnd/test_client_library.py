@@ -612,3 +612,11 @@ def test_exist_ok_ignores_only_that_the_topic_exists(node, script):
     """)
     assert program.of("created") == [[True, False]]
     assert program.of("codes") == [["TOPIC_EXISTS", "INVALID_MESSAGE"]]
+
+
+def test_the_session_states_the_limits_and_the_expiry_of_the_token(guarded, script, connect_client):
+    ann = token("ann", roles=["user"])
+    stated = connect_client(guarded, ann).session["data"]
+    assert stated["limits"]["messageBytes"] == 2**20 and stated["limits"]["subscriptions"] > 0
+    (session,) = script([guarded], 'await roost.ping(); say("session", roost.session);', ann).of("session")
+    assert (session["limits"], session["expires_at"]) == (stated["limits"], stated["expires_at"])

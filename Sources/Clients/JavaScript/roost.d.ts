@@ -102,7 +102,10 @@ export interface Session {
   sessionId: string;
   node: string;
   cluster: string;
+  /** When the token expires: ISO 8601 in UTC. */
   expires_at?: string;
+  /** The maximum size of a message, and the maximum number of subscriptions of this connection. */
+  limits: { messageBytes: number; subscriptions: number };
 }
 
 export interface Page {
