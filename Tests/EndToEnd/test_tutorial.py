@@ -25,14 +25,24 @@ def nodes(tmp_path):
         yield cluster
 
 
+def blocks(language):
+    return re.findall(rf"```{language}\n(.*?)```", TUTORIAL, re.DOTALL)
+
+
 def program(language, nodes, limit):
-    """The only code block in this language, with the addresses of these nodes. It must have at most `limit` lines."""
-    (source,) = re.findall(rf"```{language}\n(.*?)```", TUTORIAL, re.DOTALL)
+    """The first code block in this language, with the addresses of these nodes. It must have at most `limit` lines."""
+    source = blocks(language)[0]
     assert len(source.splitlines()) <= limit
     for port, node in zip((6336, 6337, 6338), nodes, strict=True):
         assert f"127.0.0.1:{port}" in source
         source = source.replace(f"127.0.0.1:{port}", node.front)
     return source
+
+
+def with_rooms(page):
+    """The page after the step "Add rooms"."""
+    start, end = '<main id="chat" hidden>\n', "</script>"
+    return page.replace(start, start + blocks("html")[1]).replace(end, "\n" + blocks("js")[0] + end)
 
 
 def submit(page, form, **values):
@@ -52,14 +62,30 @@ def shows(name):
 
 
 def test_the_example_chat_equals_the_page_in_the_tutorial():
-    assert re.findall(r"```html\n(.*?)```", TUTORIAL, re.DOTALL) == [PAGE.read_text()]
+    assert with_rooms(blocks("html")[0]) == PAGE.read_text()
+
+
+@needs_chromium
+def test_a_user_logs_in_and_chats_while_the_first_node_is_down(nodes, browser, tmp_path):
+    folder = tmp_path / "chat"
+    folder.mkdir()
+    (folder / "index.html").write_text(program("html", nodes, 60))
+    nodes[0].kill()
+    browser.open_folder(folder)
+    browser.run("window.alert = (text) => (window.alerted = text)")
+    submit(browser, "login", username="ann", password="wrong")
+    browser.until("window.alerted?.includes('password is wrong')")
+    submit(browser, "login", username="ann", password=PASSWORD)
+    browser.until(f"{shows('here')} === 'Here: ann'")
+    submit(browser, "compose", text="Hello")
+    browser.until(f"{shows('messages')} === 'ann: Hello'")
 
 
 @needs_chromium
 def test_all_features_of_the_page_work_and_it_survives_the_loss_of_a_node(nodes, chromium, browser, tmp_path):
     folder = tmp_path / "chat"
     folder.mkdir()
-    (folder / "index.html").write_text(program("html", nodes, 90))
+    (folder / "index.html").write_text(with_rooms(program("html", nodes, 60)))
     lines = "[...document.querySelectorAll('#messages li')].map((each) => each.textContent)"
 
     def await_lines(page, *expected):
@@ -113,7 +139,7 @@ def test_all_features_of_the_page_work_and_it_survives_the_loss_of_a_node(nodes,
 
 def test_the_reader_reports_an_error_in_one_line(nodes, tmp_path, installed):  # noqa: F811
     source = tmp_path / "reader.py"
-    source.write_text(program("python", nodes, 25))
+    source.write_text(program("python", nodes, 15))
     done = subprocess.run(
         [sys.executable, str(source)], capture_output=True, text=True, timeout=LIMIT,
         env={**os.environ, "PYTHONPATH": str(installed), "ROOST_TOKEN": "no token"},
@@ -125,7 +151,7 @@ def test_the_reader_reports_an_error_in_one_line(nodes, tmp_path, installed):  #
 
 def test_the_reader_survives_the_loss_of_two_of_three_nodes(nodes, installed, tmp_path):  # noqa: F811
     source = tmp_path / "reader.py"
-    source.write_text(program("python", nodes, 25))
+    source.write_text(program("python", nodes, 15))
     count = 300
 
     async def publish():
