@@ -138,6 +138,22 @@ struct SessionEndTests {
         #expect(bench.closes.isEmpty)
     }
 
+    @Test("by a renewed token that expires soon is announced after half of its time")
+    func renewedBriefly() {
+        let bench = Bench()
+        let session = bench.open(0, Self.ann)
+        bench.wait(.seconds(40))
+        #expect(bench.lines(session) == ["opened ann", "expiring"])
+        bench.send(.authenticate(token: "t"), from: session)
+        let expiry = WallTime(milliseconds: bench.now.wall.milliseconds + 20_000)
+        bench.verify(Principal(user: "ann", roles: [], expiry: expiry))
+        bench.wait(.seconds(9))
+        #expect(bench.lines(session) == ["authenticated ann"])
+        bench.wait(.seconds(2))
+        #expect(bench.lines(session) == ["expiring"])
+        #expect(bench.closes.isEmpty)
+    }
+
     @Test("by a token is announced once, and put off by the next token")
     func renewed() {
         let bench = Bench()

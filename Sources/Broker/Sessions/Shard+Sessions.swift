@@ -192,10 +192,13 @@ extension Shard {
     /// Schedules the warning before the session's token expires. Replaces the warning for an earlier token.
     private mutating func scheduleExpiry(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
+        let wasWarned = sessions[sessionIndex].isToldOfExpiry
         sessions[sessionIndex].isToldOfExpiry = false
         guard let expiry = sessions[sessionIndex].principal.expiry else { return turn.cancel(.token(connection)) }
         let warning = expiry - settings.expiryWarning
-        turn.schedule(.token(connection), at: turn.now.monotonic + max(.zero, warning - turn.now.wall))
+        // A client may answer each warning with a token that also expires soon. An immediate warning would make a loop.
+        let pause: Duration = wasWarned ? min(settings.expiryWarning, expiry - turn.now.wall) / 2 : .zero
+        turn.schedule(.token(connection), at: turn.now.monotonic + max(.zero, pause, warning - turn.now.wall))
     }
 
     /// Called when a token is about to expire, and when it has expired. If the wall clock was set back in the meantime,
