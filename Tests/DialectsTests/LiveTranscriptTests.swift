@@ -18,6 +18,15 @@ struct LiveTranscriptTests {
         return bench.answer(reply, to: requests[0])
     }
 
+    @Test("the expiry of the token in its first message")
+    func sessionExpiry() {
+        let principal = Principal(user: "alice", roles: [], expiry: time.wall)
+        let frame = bench.encode(.opened(session: "s1", principal, authenticateWithin: nil))
+        #expect(
+            frame == #"{"type":"session","status":"open","data":{"user":"alice","groups":[],"#
+                + #""expires_at":"2026-01-31T12:00:00.250Z","sessionId":"s1","node":"node-a","cluster":"roost"}}"#)
+    }
+
     @Test("the session in its first message")
     func session() {
         let principal = Principal(user: "alice", groups: ["staff"], roles: ["user"])

@@ -12,7 +12,7 @@ enum LiveNotices {
     ) -> [UInt8] {
         var data = JSONWriter()
         data.beginObject()
-        user(principal, to: &data)
+        write(principal, to: &data)
         for (key, value) in [("sessionId", session), ("node", node.name), ("cluster", node.cluster)] {
             data.key(key)
             data.string(value)
