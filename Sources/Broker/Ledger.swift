@@ -6,7 +6,7 @@ import Model
 /// without the lock. Every record, from any loop or peer, goes to the mailboxes of all loops, ordered by local sequence
 /// number.
 package protocol Ledger: AnyObject {
-    /// The current run of this node. No other run assigns offsets with this origin.
+    /// This node's current origin. Only this process assigns offsets under it.
     var origin: Origin { get }
 
     /// Sequences messages. Returns one result for each message, in the same order.
@@ -31,11 +31,11 @@ package protocol Ledger: AnyObject {
 
     /// Removes and returns the first `count` records in this loop's mailbox, or all if there are fewer.
     ///
-    /// - Returns: the records, and whether more are left. If so, the caller must come back for them, because new
-    ///   records do not wake it.
+    /// - Returns: the records, and whether more are left. If so, the caller must call again, because new records do not
+    ///   wake the loop.
     func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool)
 
-    /// The heads of topics, and all records that are in this loop's mailbox at the same moment.
+    /// Atomically returns the heads of the topics and all records in this loop's mailbox.
     ///
     /// The caller delivers the batch first, and then adds the subscriber. The subscriber then misses only messages that
     /// the heads already cover.
@@ -58,8 +58,8 @@ package struct TopicCreation: Sendable {
     package let owner: String
     package let groups: [String]
     package let settings: TopicSettings
-    /// The topic whose dead letters the new topic stores. It must still exist in this generation. The generation of the
-    /// new topic is at least as high.
+    /// The topic whose dead letters the new topic stores. This generation of the source must still exist. The new
+    /// topic's generation is at least the source's.
     package let source: TopicDefinition?
 
     package init(

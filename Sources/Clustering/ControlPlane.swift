@@ -2,19 +2,21 @@ import Model
 
 /// The cluster as one node sees it: its members, and what is replicated between them.
 ///
-/// The control thread owns it. It connects ``Membership`` and ``Replication``, which do not know each other: it opens
-/// connections to members that come alive, and tells replication which members are dead.
+/// The control thread owns the control plane. The control plane connects ``Membership`` and ``Replication``, which are
+/// independent of each other: it opens connections to members that come alive, and tells replication which members are
+/// dead.
 package struct ControlPlane {
     package private(set) var membership: Membership
     package private(set) var replication: Replication
     private var membershipEffects: [MembershipEffect] = []
     /// The local sequence number of the newest member removal that is not synced yet.
     private var unsyncedDeparture: UInt64?
-    /// When synced removals take effect. Zero at the start, for the removals that are already in the registry.
+    /// When synced removals take effect. Zero at startup, for the removals that are already in the registry.
     private var departuresAt: MonotonicTime? = .zero
-    /// The version of the peer list that the event loops have; nil if they must get it again.
+    /// The version of the peer list that the event loops have; nil if the list must be resent.
     private var toldPeers: UInt64?
-    /// Whether this node is leaving because an operator asked for it. Then its own removal does not stop it at once.
+    /// Whether this node is leaving at an operator's request. If so, it does not stop immediately when it sees its own
+    /// removal.
     private var isLeaving = false
     /// Whether another member has confirmed the removal of this node while it was leaving.
     package private(set) var isReleased = false
@@ -43,7 +45,7 @@ package struct ControlPlane {
         case chunk(JournalChunk, for: ReadPurpose)
         /// The content of a ring buffer, which a peer has requested.
         case ring(RingChunk, for: NodeID, boot: Boot)
-        /// The log could not be read. The read is repeated later.
+        /// The log could not be read. The read is retried later.
         case unreadable(ReadPurpose)
         /// The log is damaged and may have lost the records at these positions.
         case damaged([AbsentRun])
@@ -61,11 +63,12 @@ package struct ControlPlane {
         case accepting(Bool)
         /// The node is shutting down normally. It remains a member.
         case stopping
-        /// The node is about to leave the cluster for good. From now on, its own removal does not stop it at once.
+        /// The node is about to leave the cluster for good. From now on, it does not stop immediately when it sees its
+        /// own removal.
         case leaving
-        /// The node leaves the cluster and announces it.
+        /// The node leaves the cluster and announces its departure.
         case left
-        /// The node does not leave after all.
+        /// The node's departure is cancelled.
         case staying
         /// Time has passed.
         case tick
@@ -206,7 +209,7 @@ package struct ControlPlane {
         return membership.member(node)?.name ?? node.description
     }
 
-    /// The clients in a topic on all living nodes. If there are more than `limit`, only their number.
+    /// The clients in a topic on all living nodes. If there are more than `limit`, returns only the count.
     package func presence(of topic: TopicName, limit: Int) -> PresenceList {
         let count = replication.memberCount(of: topic)
         guard count <= limit else { return PresenceList(members: [], count: count) }

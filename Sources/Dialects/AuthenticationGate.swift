@@ -1,7 +1,7 @@
 import Broker
 import JSON
 
-/// Decides which messages of an unauthenticated client a conversation reads: those that authenticate it, and a few
+/// Decides which messages a client may send before it authenticates: the authentication messages themselves, and a few
 /// harmless ones.
 ///
 /// Every other message is refused. Only its envelope is parsed, so that the refusal can carry the client's `id`.
@@ -22,7 +22,8 @@ package struct AuthenticationGate: Sendable {
     /// Returns the refusal of a message that requires authentication, or nil if the conversation should read the
     /// message.
     ///
-    /// A text without a valid envelope also returns nil: the conversation refuses it in its protocol's own format.
+    /// Also returns nil if the message has no valid envelope. The conversation then refuses it in the protocol's
+    /// format.
     func refusal(of text: [UInt8]) -> Request? {
         guard let fields = try? JSONView(parsing: text).fields([key, "id"]), let type = fields[0]?.string,
             !allowed.contains(type)
@@ -40,7 +41,7 @@ extension Dialect {
     /// Whether a client that sent no token in the upgrade request may authenticate with a message.
     package var authenticatesByMessage: Bool { authenticationGate != nil }
 
-    /// Returns the steps for a text message of a client that has not authenticated yet.
+    /// Returns the steps for a text message from a client that has not authenticated yet.
     package func stepsBeforeAuthentication(for text: [UInt8]) -> [DialectStep] {
         if let refusal = authenticationGate?.refusal(of: text) { return [.request(refusal)] }
         return steps(for: text)

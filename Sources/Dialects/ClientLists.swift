@@ -1,8 +1,8 @@
 import Broker
 import JSON
 
-// Lists from clients are counted before they are parsed, and duplicates are found by hash. So the work for one message
-// is linear in its length.
+// Lists from clients are counted before they are parsed, and duplicates are found by hashing. This keeps the cost of a
+// message linear in its length.
 
 extension JSONView {
     /// Returns the array's values. Throws if there are more than `limit`.
@@ -16,9 +16,9 @@ extension JSONView {
 }
 
 extension String {
-    /// Returns the parts of a comma-separated text. Throws if there are more than `limit`.
+    /// Splits a comma-separated string. Throws if there are more than `limit` parts.
     ///
-    /// - Parameter message: returns the error message for a text with this many parts.
+    /// - Parameter message: returns the error message for a string with this many parts.
     func parts(upTo limit: Int, _ message: (Int) -> String) throws(Refusal) -> [String] {
         let count = utf8.reduce(1) { $1 == UInt8(ascii: ",") ? $0 + 1 : $0 }
         guard count <= limit else { throw .invalidMessage(message(count)) }

@@ -7,26 +7,26 @@ import Model
 /// Most protocols translate one to one (a message to requests, a reply to text) and conform to ``TranslatingDialect``.
 package protocol Dialect: AnyObject {
     /// How this conversation encodes events. Conversations with equal encodings receive the same bytes, which are
-    /// encoded once. Events of branches are encoded by their ``BranchForm`` instead.
+    /// encoded once. A branch's events are encoded by its ``BranchForm`` instead.
     var encoding: EventEncoding { get }
 
-    /// Which messages a client that sent no token in the upgrade request may send before it authenticates. `nil` if the
-    /// upgrade request must have a token.
+    /// The messages that a client may send before it authenticates, if its upgrade request had no token. `nil` if the
+    /// upgrade request must include a token.
     var authenticationGate: AuthenticationGate? { get }
 
     /// Whether a client with invalid credentials is told so in the protocol's own format, and then disconnected (1008).
     /// If false, the upgrade request fails with an HTTP status.
     var explainsRefusals: Bool { get }
 
-    /// Requests that the conversation makes by itself once the client is authenticated, such as the subscription that
-    /// an endpoint stands for.
+    /// Requests that the conversation makes automatically once the client is authenticated, such as an endpoint's
+    /// implicit subscription.
     func initialRequests() -> [Request]
 
     /// The size limit of a client's message in bytes. `nil` means the node's limit.
     var messageLimit: Int? { get }
 
-    /// The rate limit in requests per second, if the operator configured none. Above it, the client is read more
-    /// slowly. `nil` means no limit.
+    /// The default rate limit in requests per second, used if the operator configured none. The node throttles reads
+    /// from a client that exceeds it. `nil` means no limit.
     var requestsPerSecond: Int? { get }
 
     /// Returns the steps for a text message. An invalid message results in a `.refuse` request, or in a step that
@@ -37,7 +37,7 @@ package protocol Dialect: AnyObject {
     /// closed (1003).
     func steps(forBinary bytes: [UInt8]) -> [DialectStep]?
 
-    /// Returns the steps for a reply to a request of the connection or of one of its branches.
+    /// Returns the steps for a reply. The request came from the connection or from one of its branches.
     func steps(for reply: Reply, to reference: RequestReference) -> [DialectStep]
 
     /// Returns the steps for a notice, which the core sends without a request.
@@ -45,7 +45,7 @@ package protocol Dialect: AnyObject {
     /// - Parameter branch: the branch that the notice is for; `nil` for the connection's own session.
     func steps(for notice: Notice, on branch: BranchID?) -> [DialectStep]
 
-    /// Returns the steps to take when the delay of the last ``DialectStep/wake(after:)`` is over.
+    /// Returns the steps to take when the delay of the last ``DialectStep/wake(after:)`` has elapsed.
     func stepsWhenDue() -> [DialectStep]
 
     /// Whether the connection is closed (1000) after this reply.
@@ -79,7 +79,7 @@ extension Dialect {
     package func answersInBinary(_ reference: RequestReference) -> Bool { false }
 }
 
-/// A conversation over the response to one HTTP request: the client sends nothing more, and reads until it disconnects.
+/// A conversation that streams events in one HTTP response. After its request, the client only reads.
 ///
 /// ``Dialect/encoding`` encodes the body of a message once for all receivers. Each receiver gets its own ending.
 package protocol StreamDialect: TranslatingDialect {
@@ -95,8 +95,8 @@ package protocol StreamDialect: TranslatingDialect {
     /// Bytes that clients ignore. They keep an idle connection open, and show whether it still works.
     var heartbeat: [UInt8] { get }
 
-    /// Returns the last event before the node closes the connection. It has the code and reason of a WebSocket close
-    /// frame.
+    /// Returns the last event before the node closes the connection. The event carries the same code and reason as a
+    /// WebSocket close frame.
     func closeEvent(code: UInt16, reason: String) -> [UInt8]
 }
 

@@ -21,13 +21,13 @@ package enum DialectStep: Sendable {
 
 /// Identifies a branch within its connection.
 ///
-/// A branch is an additional session on the same connection, with the same principal and its own position. Protocols in
-/// which a client can subscribe to a topic several times, with different filters and start positions, use one branch
-/// for each subscription. So every event can name the subscription it belongs to.
+/// A branch is an additional session on the same connection, with the same principal but its own cursors. Some
+/// protocols let a client subscribe to a topic several times, with different filters and start positions. They use one
+/// branch per subscription, so that every event can name the subscription it belongs to.
 package struct BranchID: Hashable, Comparable, Sendable {
     package let rawValue: UInt32
 
-    /// The most open branches of a connection. Each may hold a page of history that waits for a slow client.
+    /// The maximum number of open branches per connection. Each branch may buffer a page of history for a slow client.
     package static let limit = 100
 
     package init(rawValue: UInt32) {

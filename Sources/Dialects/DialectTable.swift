@@ -12,7 +12,7 @@ package struct ConversationContext: Sendable {
     /// The limits of one GraphQL request.
     package var graphQL = GraphQLLimits()
 
-    /// - Parameter limits: the limits that clients are told; `nil` to tell them none.
+    /// - Parameter limits: the limits to announce to clients; `nil` to announce none.
     package init(
         node: String, cluster: String, limits: SessionLimits? = nil, clock: @escaping @Sendable () -> WallTime
     ) {
@@ -20,7 +20,7 @@ package struct ConversationContext: Sendable {
         self.clock = clock
     }
 
-    /// The node that a conversation takes place on.
+    /// The node that hosts a conversation.
     package final class Node: Sendable {
         /// The node's configured name.
         package let name: String
@@ -35,7 +35,7 @@ package struct ConversationContext: Sendable {
     }
 }
 
-/// The limits that the node tells its clients.
+/// The limits that the node announces to its clients.
 package struct SessionLimits: Sendable {
     /// The size limit of a message.
     let messageBytes: Int
@@ -49,7 +49,7 @@ package struct SessionLimits: Sendable {
 
 /// A WebSocket endpoint.
 package struct WebSocketEndpoint: Sendable {
-    /// The subprotocols of the endpoint. The handshake chooses the first one in the client's list that is among them.
+    /// The subprotocols that the endpoint supports. The handshake picks the first supported one in the client's list.
     package let subprotocols: [String]
     /// Creates a conversation.
     package let open: @Sendable (ConversationContext) -> any Dialect
@@ -94,7 +94,7 @@ package enum DialectTable {
     package typealias StreamOpening =
         @Sendable (ConversationContext, StreamRequest) -> Result<any StreamDialect, Refusal>
 
-    /// Returns how to open the stream at the path of a `GET` request, or `nil` if there is none.
+    /// Returns the function that opens the stream at a `GET` path, or `nil` if the path has no stream.
     package static func stream(forPath path: String) -> StreamOpening? {
         switch path {
         case "/events": { EventStreamConversation.open($0, $1) }

@@ -4,7 +4,7 @@ import Model
 ///
 /// Receivers with equal encodings get the same text, so each message is encoded once for all of them.
 package struct EventEncoding: Hashable, Sendable {
-    /// Identifies the encoding in the program, together with the variant.
+    /// Together with `variant`, identifies the encoding within the process.
     package let id: UInt8
     /// What the client chose, such as the fields of a GraphQL subscription. Empty if clients have no choice.
     private let variant: [UInt8]
@@ -30,7 +30,7 @@ package struct EventEncoding: Hashable, Sendable {
     package func hash(into hasher: inout Hasher) { hasher.combine(storedHash) }
 }
 
-/// How the events of a branch are encoded: a body that branches share, between a head and a tail of the branch's own.
+/// How a branch's events are encoded: a shared body, wrapped in a branch-specific head and tail.
 ///
 /// Branches with equal forms get the same text.
 package struct BranchForm: Hashable, Sendable {

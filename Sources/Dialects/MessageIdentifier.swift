@@ -20,8 +20,8 @@ package enum MessageIdentifier {
 
     /// Returns an id for protocols that need numbers: 1 to 2⁵³ − 1, which every JSON parser can represent.
     ///
-    /// It is a hash, and the same on every node. Among a million messages, the probability that any two have the same
-    /// number is below 1 in 10,000.
+    /// The number is a hash, and is the same on every node. Among a million messages, the probability that any two have
+    /// the same number is below 1 in 10,000.
     package static func number(_ origin: Origin, _ time: HybridTime) -> UInt64 {
         var hash: UInt64 = 0
         for word in [origin.node.rawValue, origin.epoch.rawValue, time.rawValue] {

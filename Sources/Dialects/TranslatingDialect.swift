@@ -1,6 +1,7 @@
 import Broker
 
-/// A protocol that translates one to one: a message to requests, a reply to texts, and a notice to at most one text.
+/// A protocol that translates directly: a client's message becomes requests, a reply becomes text messages, and a
+/// notice becomes at most one text message.
 package protocol TranslatingDialect: Dialect {
     /// Returns the requests in a text message, in order. An invalid message results in a `.refuse` request.
     func requests(for text: [UInt8]) -> [Request]
@@ -8,10 +9,10 @@ package protocol TranslatingDialect: Dialect {
     /// Returns the requests in a binary message, in order. `nil` if the protocol has only text messages.
     func requests(forBinary bytes: [UInt8]) -> [Request]?
 
-    /// Returns the requests that the conversation makes because of the reply that it has just encoded.
+    /// Returns the follow-up requests triggered by the reply that was just encoded.
     func requestsAfterReply() -> [Request]
 
-    /// Returns the texts that answer a request. There are none while a batch is incomplete.
+    /// Returns the text messages that answer a request. The result is empty while the request's batch is incomplete.
     func encode(_ reply: Reply, to reference: RequestReference) -> [[UInt8]]
 
     /// Returns the text of a notice, or `nil` if the protocol has no message for it.

@@ -34,7 +34,7 @@ package enum JSONError: Error, Equatable, Sendable, CustomStringConvertible {
     case trailing(offset: Int)
     /// An object has the same key twice, where the reader needs unique keys.
     case duplicateKey(String, offset: Int)
-    /// The value has another type than the reader expects.
+    /// The value has a different type than the reader expects.
     case wrongKind(found: JSONView.Kind, expected: JSONView.Kind, offset: Int)
 
     /// The position of the error in bytes.
@@ -47,7 +47,7 @@ package enum JSONError: Error, Equatable, Sendable, CustomStringConvertible {
         }
     }
 
-    /// A sentence for the sender of the text.
+    /// The error message for the sender of the JSON.
     package var description: String {
         switch self {
         case .endsEarly(let offset, let expected):

@@ -1,7 +1,7 @@
 /// Parses bytes as JSON and traps if the result is inconsistent, for fuzzers and property tests.
 ///
-/// Invalid JSON is fine. For valid JSON, every part must be equal to itself when it is parsed alone, and the text that
-/// ``JSONWriter`` writes must mean the same.
+/// Invalid JSON is fine. In valid JSON, each nested value must parse to the same value on its own, and a round trip
+/// through ``JSONWriter`` must preserve the document's value.
 /// - Returns: whether the bytes are JSON.
 @discardableResult
 package func fuzzJSON(_ bytes: UnsafeRawBufferPointer) -> Bool {
@@ -21,7 +21,7 @@ package func fuzzJSON(_ bytes: UnsafeRawBufferPointer) -> Bool {
     return true
 }
 
-/// Writes a value from the results of its accessors, and checks each part.
+/// Re-encodes a value through its accessors, and checks each nested value.
 private func rewrite(_ view: JSONView, with writer: inout JSONWriter) {
     switch view.kind {
     case .null: writer.null()

@@ -1,11 +1,11 @@
-/// The members of an object, for many comparisons with their values.
+/// An index of an object's members, for comparing their values repeatedly.
 ///
 /// The text is read once, and the normalized form of a value is computed at most once.
 package struct JSONMembers: Sendable {
     private let values: [ArraySlice<UInt8>: JSONView]
     private var meanings: [ArraySlice<UInt8>: [UInt8]] = [:]
 
-    /// Reads the members of an object. Other values have none. If a key occurs twice, the first value counts.
+    /// Reads the members of an object. Other JSON types have no members. If a key occurs twice, the first value wins.
     package init(of view: JSONView) {
         values = Dictionary(view.rawMembers().map { ($0.key, $0.value) }) { first, _ in first }
     }

@@ -8,7 +8,7 @@ struct JSONScanner {
     /// The position of the next byte.
     var position = 0
 
-    /// Validates a text that contains one value and whitespace. Returns the value's range and type.
+    /// Validates a document: one value with optional whitespace around it. Returns the value's range and type.
     mutating func document() throws(JSONError) -> (Range<Int>, JSONView.Kind) {
         skipSpace()
         let start = position

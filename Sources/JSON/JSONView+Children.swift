@@ -12,7 +12,7 @@ extension JSONView {
 
     /// The values of an array in order. Empty for other types.
     ///
-    /// Each takes 32 bytes of memory. For an array of single digits, that is 16 times the length of the text.
+    /// Each element takes 32 bytes of memory. For an array of single digits, that is 16 times the length of the text.
     package func elements() -> [JSONView] {
         guard kind == .array else { return [] }
         return walk { walker in
@@ -85,7 +85,8 @@ extension JSONView {
 
     /// The members of an object, with the bytes of their unescaped keys and the position of each key.
     ///
-    /// The keys are bytes because Swift strings are equal if they are canonically equivalent. JSON keys are not.
+    /// The keys are bytes because Swift treats canonically equivalent strings as equal, whereas JSON treats them as
+    /// different keys.
     func rawMembers() -> [(key: ArraySlice<UInt8>, offset: Int, value: JSONView)] {
         guard kind == .object else { return [] }
         return walk { walker in

@@ -69,7 +69,7 @@ struct DecimalNumber: Equatable {
         }
     }
 
-    /// The number in a normalized form, which is equal for equal numbers.
+    /// The number in normalized form. Equal numbers produce the same bytes.
     var meaning: [UInt8] { beyondComputing ?? Array("\(isNegative ? "-" : "")\(exponent)*".utf8) + digits }
 
     private static func exponent(_ written: ArraySlice<UInt8>) -> Int? {

@@ -17,15 +17,15 @@ extension JSONView {
         }
     }
 
-    /// The value of a number without fraction and exponent that fits into a signed 64-bit integer. `nil` for everything
-    /// else, including `1.0` and `1e3`.
+    /// The number as an `Int64`, if it fits and has no fraction or exponent. `nil` for everything else, including `1.0`
+    /// and `1e3`.
     package var integer: Int64? {
         guard let (isNegative, magnitude) = integerParts else { return nil }
         guard isNegative else { return Int64(exactly: magnitude) }
         return magnitude == Int64.min.magnitude ? .min : Int64(exactly: magnitude).map { -$0 }
     }
 
-    /// The same for an unsigned 64-bit integer.
+    /// Like ``integer``, but for an unsigned 64-bit integer.
     package var unsigned: UInt64? {
         guard let (isNegative, magnitude) = integerParts, !isNegative || magnitude == 0 else { return nil }
         return magnitude
@@ -55,7 +55,7 @@ extension JSONView {
         }
     }
 
-    /// Returns the content of a string as UTF-8, without escapes.
+    /// Returns the content of a string as UTF-8, with escapes decoded.
     func unescaped(_ content: Range<Int>) -> ArraySlice<UInt8> {
         let isEscaped = text.withUnsafeBufferPointer { buffer in
             buffer[content].contains(ASCII.backslash)

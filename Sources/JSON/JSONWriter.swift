@@ -35,7 +35,7 @@ package struct JSONWriter: Sendable {
 
     /// Copies precomputed text that ends with a key, such as `,"topic":`. It must contain its own commas.
     ///
-    /// This is much faster than ``key(_:)``. Use it for what is written for every message.
+    /// This is much faster than ``key(_:)``. Use it in code that runs for every message.
     package mutating func verbatim(_ text: StaticString) {
         text.withUTF8Buffer { bytes.append(contentsOf: $0) }
         needsComma = false
@@ -47,7 +47,7 @@ package struct JSONWriter: Sendable {
         verbatim(text)
     }
 
-    /// Writes any other key.
+    /// Writes a key that is only known at run time.
     package mutating func key(_ name: String) {
         string(name)
         bytes.append(ASCII.colon)
@@ -63,8 +63,7 @@ package struct JSONWriter: Sendable {
 
     /// Writes a string that `fill` writes into a buffer of `limit` bytes.
     ///
-    /// - Parameter fill: returns the length of the string. It must be valid UTF-8 without characters that need an
-    ///   escape.
+    /// - Parameter fill: returns the length of the string. The string must be valid UTF-8 and need no escaping.
     package mutating func string(upTo limit: Int, _ fill: (UnsafeMutableBufferPointer<UInt8>) -> Int) {
         separate()
         withUnsafeTemporaryAllocation(of: UInt8.self, capacity: limit + 2) { room in
@@ -89,7 +88,7 @@ package struct JSONWriter: Sendable {
     }
 
     /// Writes the shortest text that is parsed as the same `Double`. Infinity and NaN are written as `null`, because
-    /// JSON has no text for them.
+    /// JSON cannot represent them.
     package mutating func double(_ value: Double) {
         guard value.isFinite else { return null() }
         separate()
@@ -108,13 +107,13 @@ package struct JSONWriter: Sendable {
         bytes.append(contentsOf: "null".utf8)
     }
 
-    /// Writes JSON text without a check.
+    /// Writes JSON text without validating it.
     package mutating func raw(_ value: ArraySlice<UInt8>) {
         separate()
         bytes.append(contentsOf: value)
     }
 
-    /// Writes JSON text without a check.
+    /// Writes JSON text without validating it.
     package mutating func raw(_ value: [UInt8]) { raw(value[...]) }
 
     @inline(__always)

@@ -10,8 +10,8 @@ import NIOCore
 /// ```
 ///
 /// The client connects immediately. While no node is reachable, calls wait. Calls throw a ``RoostError``, or
-/// `CancellationError` if their task is cancelled. A cancelled call may have been executed. The client stops when you
-/// call ``close()``, or when there are no more references to it and its subscriptions.
+/// `CancellationError` if their task is cancelled. A cancelled call may still have been executed. The client stops when
+/// you call ``close()``, or when there are no more references to it or its subscriptions.
 public final class RoostClient: Sendable {
     /// The options of a client. The defaults are right for most applications.
     public struct Options: Sendable {
@@ -21,7 +21,7 @@ public final class RoostClient: Sendable {
         public var discoversNodes = true
         /// The timeout of calls, including the time to connect.
         public var timeout = Duration.seconds(30)
-        /// The most waiting calls. Further calls fail with ``RoostError/Code/outboxFull``.
+        /// The maximum number of pending calls. Further calls fail with ``RoostError/Code/outboxFull``.
         public var outboxLimit = 10_000
         /// The trusted certificate authorities for `wss`.
         public var trustedAuthorities = TrustedAuthorities.system
@@ -30,11 +30,11 @@ public final class RoostClient: Sendable {
         public init() {}
     }
 
-    /// The default timeout of a publish. Nodes detect duplicates of a message id within 5 minutes.
+    /// The default timeout of a publish. It is shorter than the 5 minutes during which nodes deduplicate message ids.
     public static let publishTimeout = Duration.seconds(240)
-    /// How much longer the client waits than a request's timeout, so that the node's own timeout error arrives first.
+    /// How long the client waits beyond a request's timeout, so that the node's timeout error arrives first.
     private static let answerGrace = Duration.seconds(5)
-    /// The most notices that wait for a reader. The oldest are dropped.
+    /// The maximum number of notices buffered for a reader. The oldest are dropped.
     private static let noticeLimit = 1_000
 
     let driver: Driver
@@ -72,7 +72,7 @@ public final class RoostClient: Sendable {
         return urls
     }
 
-    /// Closes the client and its subscriptions. Waiting calls fail with ``RoostError/Code/closed``.
+    /// Closes the client and its subscriptions. Pending calls fail with ``RoostError/Code/closed``.
     public func close() async {
         for end in await driver.close() { _ = try? await end.get() }
     }
@@ -82,7 +82,7 @@ public final class RoostClient: Sendable {
     /// The current state.
     public var state: ConnectionState { get async { await driver.state } }
 
-    /// The current state, and every later one. The stream ends when the client is closed.
+    /// The current state, followed by every state change. The stream ends when the client is closed.
     public var states: AsyncStream<ConnectionState> {
         stream { notice in if case .state(let state) = notice { state } else { nil } }
     }
@@ -90,7 +90,7 @@ public final class RoostClient: Sendable {
     /// The current state, and everything that happens to the client from now on. The stream ends when the client is
     /// closed.
     ///
-    /// At most 1,000 notices wait for a slow reader. The oldest are dropped.
+    /// At most 1,000 notices are buffered for a slow reader. The oldest are dropped.
     public var notices: AsyncStream<Notice> { stream { $0 } }
 
     private func stream<Element: Sendable>(
@@ -124,12 +124,13 @@ public final class RoostClient: Sendable {
     /// Publishes a message. Sends it again with the same id until a node acknowledges it.
     ///
     /// - Parameters:
-    ///   - acknowledgement: how safely the message must be stored before this method returns.
+    ///   - acknowledgement: how durably the message must be stored before this method returns.
     ///   - event: the event's name. Default: `new-message`.
     ///   - key: the row's key, if the topic is a table.
-    ///   - timeToLive: how long the message is delivered.
-    ///   - messageID: an id of your own. Use one if you publish the message again after an error or a restart.
-    ///   - timeout: how long the client tries to publish. Above 5 minutes, the message may arrive twice.
+    ///   - timeToLive: how long the message remains deliverable.
+    ///   - messageID: your own id for the message. Set it if you may publish the message again after an error or a
+    ///     restart.
+    ///   - timeout: how long the client tries to publish. With a timeout above 5 minutes, the message may arrive twice.
     /// - Throws: a ``RoostError``. To publish the message again, use its ``RoostError/messageID``.
     @discardableResult
     public func publish(
@@ -177,8 +178,8 @@ public final class RoostClient: Sendable {
     ///
     /// - Parameters:
     ///   - since: where to start. By default, the subscription starts with new messages.
-    ///   - filters: the required values of the message's members. `EventType` is the event's name.
-    ///   - presence: whether this client becomes a member of the topic and receives changes of the other members.
+    ///   - filters: the values that a message's fields must have. The key `EventType` matches the event's name.
+    ///   - presence: whether this client becomes a member of the topic and receives presence updates.
     ///   - timeout: how long the first subscribe may take. Default: ``Options/timeout``.
     public func subscribe(
         _ topic: String, since: Start? = nil, filters: [String: JSONValue] = [:], presence: Bool = false,
@@ -248,7 +249,7 @@ public final class RoostClient: Sendable {
         return last.value.withLock { $0 }
     }
 
-    /// Sends a request to one of a topic's responders. Calls `onFrame` for each message with a reply.
+    /// Sends a request to one of a topic's responders. Calls `onFrame` for each reply frame.
     package func request(
         _ topic: String, _ message: JSONValue, timeout: Duration, onFrame: @escaping @Sendable (JSONValue) -> Void
     ) async throws {
@@ -287,9 +288,9 @@ public final class RoostClient: Sendable {
     /// Returns stored messages: the newest ones, those after `since`, or those before a message.
     ///
     /// - Parameters:
-    ///   - until: the latest timestamp of a message.
+    ///   - until: the latest message timestamp to include.
     ///   - before: an ``Event/id``. The page ends before this message.
-    ///   - limit: the most messages, up to 1,000.
+    ///   - limit: the maximum number of messages, up to 1,000.
     public func history(
         _ topic: String, since: Start? = nil, until: Date? = nil, before: String? = nil, limit: Int = 100
     ) async throws -> Page {
@@ -337,7 +338,7 @@ public final class RoostClient: Sendable {
     ///
     /// - Parameters:
     ///   - filter: a wildcard that the topics must match.
-    ///   - limit: the most topics. Default: 1,000.
+    ///   - limit: the maximum number of topics. Default: 1,000.
     ///   - after: returns only topics after this name.
     public func listTopics(
         filter: String? = nil, limit: Int? = nil, after: String? = nil
@@ -348,7 +349,7 @@ public final class RoostClient: Sendable {
             .object([("filter", filter.map(JSONValue.text)), ("limit", limit), ("after", after.map(JSONValue.text))]))
     }
 
-    /// Returns a topic's settings, and its numbers of messages and subscribers.
+    /// Returns a topic's settings, and its message and subscriber counts.
     public func getTopic(_ name: String) async throws -> JSONValue {
         try await call("get-topic", ["topicName": .text(name)])
     }

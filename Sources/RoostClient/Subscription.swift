@@ -12,11 +12,11 @@ import Synchronization
 /// subscription, for example because the topic was deleted. The subscription also ends when there are no more
 /// references to it.
 ///
-/// The reader may be slow. At most 10,000 messages with a total of 16 MiB wait in memory. The node keeps the others.
+/// It is safe to read slowly. The client buffers up to 10,000 messages or 16 MiB, and the rest stay on the node.
 public final class Subscription: AsyncSequence, Sendable {
     public typealias Element = Event
 
-    /// The most changes of members that wait for a reader. The oldest are dropped.
+    /// The maximum number of presence updates buffered for a reader. The oldest are dropped.
     private static let changeLimit = 1_000
 
     /// The topic or wildcard.
@@ -54,16 +54,16 @@ public final class Subscription: AsyncSequence, Sendable {
         client.driver.perform { $0.remove(id) }
     }
 
-    /// The position after the last message that you have read. To continue there later, pass it as `since`.
+    /// The position after the last message that you have read. To resume from there later, pass it as `since`.
     public var cursor: Cursor { Cursor(mailbox.places, of: topic) }
 
-    /// Whether no messages were lost since the start, or since the last change of the node.
+    /// Whether no messages were lost since the subscription started or last switched nodes.
     public var isRecovered: Bool { mailbox.isRecovered }
 
     /// The number of lost messages.
     public var missed: Int { mailbox.missed }
 
-    /// Ends the subscription. Waiting messages are dropped.
+    /// Ends the subscription. Unread messages are dropped.
     public func unsubscribe() async { await client.driver.step(.unsubscribe(id)) }
 
     /// Acknowledges a message from a queue group: you have processed it.
@@ -75,8 +75,8 @@ public final class Subscription: AsyncSequence, Sendable {
         _ = try await client.call("ack", ["ackId": .text(id)], isSentOnce: true)
     }
 
-    /// Sets the state that other members see: any JSON value of at most 1 KiB. The client sends it again after it has
-    /// changed nodes.
+    /// Sets the state that other members see: any JSON value of at most 1 KiB. The client resends the state after
+    /// switching nodes.
     public func setPresence(_ state: some Encodable & Sendable) async throws {
         try await checkOpen()
         let (topic, state) = (topic, try JSONValue(encoding: state))
@@ -87,8 +87,8 @@ public final class Subscription: AsyncSequence, Sendable {
         }
     }
 
-    /// Reports that the user has started or stopped typing. Typing ends automatically after 8 seconds, and with the
-    /// next message.
+    /// Reports that the user has started or stopped typing. The typing indicator clears after 8 seconds or with the
+    /// user's next message.
     /// - Throws: ``RoostError/Code/closed`` if the subscription has ended.
     public func setTyping(_ isTyping: Bool = true) async throws {
         try await checkOpen()
@@ -96,14 +96,14 @@ public final class Subscription: AsyncSequence, Sendable {
             "typing", ["topicName": .text(topic), "typing": JSONValue(booleanLiteral: isTyping)], isSentOnce: true)
     }
 
-    /// Throws if the subscription has ended, because states and typing need an active one.
+    /// Throws if the subscription has ended. Presence state and typing indicators need an active subscription.
     private func checkOpen() async throws(RoostError) {
         guard await client.driver.hasReader(for: id) else {
             throw RoostError(.closed, "The subscription to \(topic) has ended.")
         }
     }
 
-    /// Returns an iterator over the messages. Several iterators share the messages.
+    /// Returns an iterator over the messages. If there are several iterators, each message goes to only one of them.
     public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(subscription: self, mailbox: mailbox) }
 
     /// Iterates over a subscription's messages, and keeps the subscription alive.
@@ -124,13 +124,14 @@ public struct Publication: Sendable {
     let isSilent: Bool
     let call: PendingCall
 
-    /// The position of the message, when the node has acknowledged it.
+    /// The message's partition and offset, available once the node has acknowledged the message.
     /// - Throws: the same errors as
     ///   ``RoostClient/publish(_:_:acknowledgement:event:key:timeToLive:messageID:timeout:)``.
     public var published: Published {
         get async throws {
             do {
-                // There is no response, so this waits for the socket. Otherwise a fast caller could fill the memory.
+                // There is no response, so wait for the socket write instead. Otherwise a fast caller could exhaust
+                // memory.
                 if isSilent { try await call.sent() }
                 return Published(json: isSilent ? [:] : try await call.value ?? [:])
             } catch var error as RoostError {

@@ -2,19 +2,20 @@ import Model
 
 /// An action on a topic that needs permission.
 package enum AccessAction: String, Sendable, CaseIterable {
-    /// Subscribe and read history. Needs Read in the topic's mask.
+    /// Subscribe and read history. Needs Read in the topic's permission mask.
     case read
-    /// Publish. Needs Execute in the mask of a stream. In the mask of a table it needs Create, Update or Delete,
-    /// depending on the event.
+    /// Publish. Needs Execute in a stream's permission mask. For a table, it needs Create, Update or Delete, depending
+    /// on the event.
     case write
     /// Receive messages as a member of a queue group, or answer a topic's requests. Nobody else gets those messages.
-    /// Needs Read in the mask, and what ``write`` needs. A role must grant `read`, and also `consume` or `write`.
+    /// Needs Read in the permission mask, plus the rights that ``write`` needs. A role must grant `read`, and also
+    /// `consume` or `write`.
     case consume
-    /// Create a topic. No mask applies, because the topic does not exist yet.
+    /// Create a topic. No permission mask applies, because the topic does not exist yet.
     case create
-    /// Delete a topic and change its settings. Needs Delete in the mask.
+    /// Delete a topic and change its settings. Needs Delete in the permission mask.
     case manage
-    /// See the metrics of the node and the cluster. No mask applies.
+    /// See the metrics of the node and the cluster. No permission mask applies.
     case monitor
 }
 
@@ -39,15 +40,15 @@ package struct Grant: Equatable, Sendable {
 
 /// Decides who may do what, for every protocol.
 ///
-/// Two things must both allow an action: a role of the user, and the topic's mask. The mask has rights for the owner,
-/// for members of the topic's groups and for guests. The role `admin` passes both checks.
+/// An action must be allowed both by one of the user's roles and by the topic's permission mask. The mask has rights
+/// for the owner, for members of the topic's groups and for guests. The role `admin` passes both checks.
 ///
 /// The `topics` claim of a token restricts everybody who uses the token, even an admin. Its `manage` entries also cover
 /// `create`, and its `read` entries also cover `monitor`.
 ///
 /// Users with `monitor` can read `$audit`. Nobody can write to it.
 package struct AccessPolicy: Equatable, Sendable {
-    /// The built-in role that passes every check of roles and masks.
+    /// The built-in role that bypasses all role and permission mask checks.
     package static let admin = "admin"
 
     /// The default roles. A `user` can read, write, create and manage all topics except system topics, and can read the
@@ -118,8 +119,8 @@ package struct AccessPolicy: Equatable, Sendable {
             + "\(action.rawValue) the topic"
     }
 
-    /// The refusal for an action on a topic that does not exist. A principal that may neither perform the action nor
-    /// create the topic gets the same refusal as for an existing topic. So it cannot find out which topics exist.
+    /// The refusal for an action on a topic that does not exist. If the principal may neither perform the action nor
+    /// create the topic, it gets the same refusal as for an existing topic. This hides which topics exist.
     package func refusalOfMissing(_ name: TopicName, _ action: AccessAction, for principal: Principal) -> Refusal {
         guard let refusal = self.refusal(of: action, on: name, nil, for: principal),
             self.refusal(of: .create, on: name, nil, for: principal) != nil
@@ -127,8 +128,8 @@ package struct AccessPolicy: Equatable, Sendable {
         return refusal
     }
 
-    /// The reason why `principal` may not subscribe to a wildcard; nil if it may be able to read some topic. Each
-    /// matching topic is checked separately.
+    /// The reason why `principal` may not subscribe to a wildcard; nil if the wildcard could match a topic that the
+    /// principal may read. Each matching topic is checked separately.
     package func wildcardRefusal(_ filter: TopicFilter, for principal: Principal) -> Refusal? {
         let hasGrant = grants(of: principal).contains { $0.actions.contains(.read) }
         return isAdmin(principal) || hasGrant ? nil : refusal(.read, filter.text, principal)
@@ -149,7 +150,7 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The reason why a principal may not send a request to a topic's responders; nil if it may.
     ///
     /// A request needs the same permission as publishing. System topics are different: only an admin can create them,
-    /// so the mask and the token's claim decide alone.
+    /// so only the permission mask and the token's claim are checked.
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {
@@ -159,7 +160,8 @@ package struct AccessPolicy: Equatable, Sendable {
         return nil
     }
 
-    /// The row rights (Create, Update, Delete) that a table's mask gives to a principal that may write to the table.
+    /// The row rights (Create, Update, Delete) that a table's permission mask gives to a principal that may write to
+    /// the table.
     package func rowRights(on table: TopicDefinition, for principal: Principal) -> PermissionMask.Rights {
         isAdmin(principal)
             ? TopicDefinition.rowRights : table.rights(of: principal).intersection(TopicDefinition.rowRights)
@@ -179,8 +181,8 @@ package struct AccessPolicy: Equatable, Sendable {
         }
     }
 
-    /// Whether an action is allowed on a topic. `isNamed` says whether the roles, or the token's claim, contain an
-    /// action for a topic.
+    /// Whether an action is allowed on a topic. `isNamed` returns whether the roles (or the token's claim) list a given
+    /// action for a given topic.
     ///
     /// Users who can read or consume a topic can do the same with its dead letters. `consume` needs `read`, and also
     /// `consume` or `write`.
@@ -221,21 +223,21 @@ extension TopicDefinition {
     /// The rights that apply to rows.
     fileprivate static let rowRights: PermissionMask.Rights = [.create, .update, .delete]
 
-    /// Whether the topic's mask allows the action.
+    /// Whether the topic's permission mask lets this principal perform the action.
     fileprivate func allows(_ action: AccessAction, _ principal: Principal) -> Bool {
         switch action {
         case .read: rights(of: principal).contains(.read)
         case .write where kind == .table: !rights(of: principal).isDisjoint(with: Self.rowRights)
         case .write: rights(of: principal).contains(.execute)
-        // Masks of system topics never give Execute for publishing, so Read is enough to consume.
+        // The permission mask of a system topic never grants Execute (publish), so Read is enough to consume.
         case .consume: allows(.read, principal) && (name.isSystem || allows(.write, principal))
         case .manage: rights(of: principal).contains(.delete)
         case .create, .monitor: true
         }
     }
 
-    /// The rights that the mask gives to a principal as a guest, as the owner, and as a member of one of the topic's
-    /// groups.
+    /// The rights that the permission mask grants to a principal as a guest, as the owner, and as a member of one of
+    /// the topic's groups.
     fileprivate func rights(of principal: Principal) -> PermissionMask.Rights {
         let mask = settings.permission
         var rights = mask.guest

@@ -19,11 +19,11 @@ package struct PersonalFilter: Equatable, Sendable {
         isForSystem = levels[0] != "+" && levels[0] != Self.placeholder
     }
 
-    /// The filter as the configuration has it.
+    /// The filter as written in the configuration.
     package var text: String { levels.joined(separator: "/") }
 
     /// Whether the filter matches a topic's name for this user. The user's name must equal one whole level, so a user
-    /// called `ann/#` does not get more topics.
+    /// called `ann/#` gains no access to additional topics.
     func matches(_ name: TopicName, for principal: Principal) -> Bool {
         guard !principal.isAnonymous, !principal.user.isEmpty, isForSystem || !name.isSystem else { return false }
         let given = name.text.topicLevels

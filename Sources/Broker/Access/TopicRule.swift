@@ -7,9 +7,9 @@ package struct TopicRule: Equatable, Sendable {
     package var isCreatedOnUse = false
     /// Where a topic that is created on first use stores its messages; default on disk.
     package var durability = TopicDefinition.Durability.disk
-    /// The retention if the creator gives none; nil for the node's default.
+    /// The retention to use if the creator specifies none; nil for the node's default.
     package var retention: Retention?
-    /// The mask if the creator gives none; nil for the node's default.
+    /// The permission mask to use if the creator specifies none; nil for the node's default.
     package var permission: PermissionMask?
     /// The owner of a topic that is created on first use; nil for the user who first used it.
     package var owner: String?

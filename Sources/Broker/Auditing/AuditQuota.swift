@@ -1,15 +1,15 @@
 import Model
 
-/// Limits the share of `$audit` that each user can fill, so that nobody can push the entries of others out of it.
+/// Limits how much each user can add to `$audit`, so that nobody can evict other users' entries.
 ///
-/// When the share of a day is used up, further actions are only counted. The counts are recorded once per hour.
+/// Once a user's daily quota is used up, further actions are only counted. The counts are recorded once per hour.
 package struct AuditQuota {
-    /// How many bytes a user can fill per day and node: 512 KiB, enough for about 1,500 actions. In the 90 days for which
-    /// entries are kept, this is less than a fifth of the topic's 256 MiB.
+    /// Each user's daily quota on each node: 512 KiB, enough for about 1,500 actions. Over the 90-day retention period,
+    /// that adds up to less than a fifth of the topic's 256 MiB.
     package static let bytesPerDay = 512 << 10
-    /// The maximum number of users with their own share. All others have one together.
+    /// The maximum number of users with an individual quota. All other users share a single quota.
     package static let userLimit = 10_000
-    /// What an entry needs in addition to its text, in bytes.
+    /// The size of an entry excluding its text, in bytes.
     private static let overhead = 128
 
     private struct Share {
@@ -22,7 +22,7 @@ package struct AuditQuota {
 
     package init() {}
 
-    /// Counts an action. Returns whether it is recorded with an entry of its own.
+    /// Counts an action against the quota. Returns whether the action gets its own audit entry.
     ///
     /// - Parameter bytes: the size of the entry.
     package mutating func admits(_ kind: AuditedAction.Kind, bytes: Int, by user: String, at time: WallTime) -> Bool {
@@ -41,9 +41,10 @@ package struct AuditQuota {
         return true
     }
 
-    /// Removes and returns what was only counted, as one action for each user. Returns it once per hour.
+    /// Returns one summary action for each user who exceeded the quota, and resets the counts. Does this at most once
+    /// per hour.
     ///
-    /// - Parameter isLast: whether to return it at once, because the node stops.
+    /// - Parameter isLast: whether to return the summaries immediately, because the node is shutting down.
     package mutating func takeCounted(
         at time: WallTime, isLast: Bool = false
     ) -> [(user: String, action: AuditedAction)] {

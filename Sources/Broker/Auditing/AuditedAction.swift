@@ -11,7 +11,7 @@ package struct AuditedAction: Equatable, Sendable {
     /// Why the action was refused; nil if it was carried out.
     package var refusal: Refusal?
 
-    /// The raw values are the events of the messages in `$audit`.
+    /// The raw values are the event names of the messages in `$audit`.
     package enum Kind: String, Sendable, CaseIterable {
         case createTopic = "create-topic"
         case changeTopic = "change-topic"
@@ -30,7 +30,7 @@ package struct AuditedAction: Equatable, Sendable {
         case retryDeadLetters = "retry-dead-letters"
         case changeUser = "change-user"
         case changeRole = "change-role"
-        /// The user performed more actions than have entries of their own. See ``AuditQuota``.
+        /// Summarizes the actions that exceeded the user's quota and were not logged individually. See ``AuditQuota``.
         case excess = "excess"
     }
 
@@ -51,7 +51,7 @@ package struct AuditedAction: Equatable, Sendable {
     }
 
     /// Whether the action belongs in the audit log. Requests that are merely invalid do not: they changed nothing and
-    /// broke no permission. Otherwise, clients that try to create their topic at every start would fill the log.
+    /// violated no permission. Otherwise, clients that try to create their topic at every start would fill the log.
     var isOfInterest: Bool {
         switch refusal {
         case nil, .permissionDenied, .unavailable, .internal: true

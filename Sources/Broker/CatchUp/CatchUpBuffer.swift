@@ -7,26 +7,26 @@ import Model
 /// The buffer is empty unless a session or a queue group reads the topic from the log.
 package struct CatchUpBuffer {
     private var readerCount = 0
-    /// The buffer has all messages of the topic after this local sequence number.
+    /// The buffer holds all messages of the topic after this local sequence number.
     private var floor: UInt64 = 0
     private var messages = Deque<Sequenced>()
     private var bytes = 0
 
     package init() {}
 
-    /// Counts a new reader. The first one starts the buffer after this local sequence number.
+    /// Registers a reader. For the first reader, buffering starts after this local sequence number.
     package mutating func addReader(after sequence: UInt64) {
         if readerCount == 0 { floor = sequence }
         readerCount += 1
     }
 
-    /// Counts a reader that has left. The last one empties the buffer.
+    /// Unregisters a reader. The buffer is emptied when the last reader leaves.
     package mutating func removeReader() {
         readerCount -= 1
         if readerCount == 0 { self = CatchUpBuffer() }
     }
 
-    /// Adds a message if there is a reader. Drops the oldest messages above the limits of the settings.
+    /// Adds a message if there is a reader. Drops the oldest messages when the buffer exceeds the configured limits.
     package mutating func append(_ item: Sequenced, within settings: ShardSettings) {
         guard readerCount > 0 else { return }
         messages.append(item)

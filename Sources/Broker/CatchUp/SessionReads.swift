@@ -1,13 +1,13 @@
 import DequeModule
 
-/// The reads of one session. Only a few run at a time, so that one client cannot occupy the log.
+/// The reads of one session. Only a few run at a time, so that one client cannot monopolize the log.
 ///
 /// The queue has at most one job for each topic that the session follows or subscribes to, and one for each pending
 /// request.
 package struct SessionReads<Job> {
     private var waiting = Deque<Job>()
     private var runningCount = 0
-    /// How many topic names the session has checked for its lists since it last let other sessions run.
+    /// How many topic names the session's list requests have checked since it last yielded to other sessions.
     package private(set) var namesChecked = 0
 
     package init() {}

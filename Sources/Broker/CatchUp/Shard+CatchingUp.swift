@@ -85,8 +85,8 @@ extension Shard {
         }
     }
 
-    /// Continues a reader that waits for nothing. If it has caught up, it joins the live stream. Otherwise, it reads
-    /// the next page.
+    /// Advances an idle reader. If the reader has caught up, it joins the live stream. Otherwise, it reads the next
+    /// page.
     mutating func continueCatchUp(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let reading = reader(sessionIndex, topic), reading.read == nil, !reading.isQueued, !reading.isHeld,
             !sessions[sessionIndex].isCongested
@@ -129,7 +129,7 @@ extension Shard {
         }
     }
 
-    /// Continues a session's topic lists after other sessions had their turn.
+    /// Resumes a session's requests to list topics after it has yielded to other sessions.
     mutating func listingIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
         guard let sessionIndex = sessions.index(of: connection) else { return }
         sessions[sessionIndex].reads.resetCheckedNames()
@@ -172,7 +172,7 @@ extension Shard {
     }
 
     /// Joins the live stream if the reader has received everything that this loop has delivered. Messages that are
-    /// still missing are taken from the topic's recent messages, if these go back far enough.
+    /// still missing are taken from the topic's catch-up buffer, if it goes back far enough.
     private mutating func joinLiveIfCaughtUp(
         _ reading: TopicFeed.Reading, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) -> Bool {
@@ -196,7 +196,7 @@ extension Shard {
         switch result {
         case .failure(let refusal): endFeed(sessionIndex, topic, telling: refusal, &turn)
         case .success(let page):
-            // The connection has no room for the page. It is read again when there is room.
+            // The connection is congested, so drop the page. It is read again once the connection has drained.
             guard !sessions[sessionIndex].isCongested else { return }
             if tracing.isWatching {
                 trace(page.messages, page.gaps, fromLogTo: sessionIndex, topic, &turn)

@@ -31,8 +31,8 @@ extension Shard {
         }
     }
 
-    /// Delivers one message to a reader. If offsets before it are missing, reports a gap with the reason `jump`. If
-    /// `jump` is nil, skips them.
+    /// Delivers one message to a reader. Missing offsets before the message are reported as a gap with the reason
+    /// `jump`, or skipped silently if `jump` is nil.
     mutating func deliverFromLog(
         _ item: Sequenced, _ sessionIndex: SessionIndex, _ topic: TopicIndex, jump: Gap.Reason?, _ turn: inout Turn
     ) {
@@ -59,7 +59,7 @@ extension Shard {
         deliverIfSelected(item, &selected, sessionIndex, topic, &turn)
     }
 
-    /// Reports a gap to a reader, without the part that the reader has already passed.
+    /// Reports a gap to a reader, excluding the part that the reader has already passed.
     mutating func reportGap(_ gap: Gap, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let seen = reader(sessionIndex, topic)?.cursor[gap.partition], gap.to > seen,
             let name = topics[ifKnown: topic]?.name

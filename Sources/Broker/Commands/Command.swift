@@ -1,6 +1,6 @@
 import Model
 
-/// A request of a client, independent of the client's protocol. Large cases are `indirect`, because commands are copied
+/// A client request, independent of the client's protocol. Large cases are `indirect`, because commands are copied
 /// several times.
 package enum Command: Sendable {
     indirect case subscribe(Subscribe)
@@ -18,20 +18,20 @@ package enum Command: Sendable {
     case row(TopicName, key: String)
     /// Runs a query. Answered by one or more ``Reply/rows(_:)``.
     indirect case query(Query)
-    /// Cancels the session's queries whose requests have this id. Each of them gets a last chunk that says so. Answered
-    /// by ``Reply/queriesCancelled(_:)``.
+    /// Cancels the session's queries whose requests have this id. Each query ends with a chunk that reports the
+    /// cancellation. Answered by ``Reply/queriesCancelled(_:)``.
     case cancelQuery([UInt8])
     /// Replaces the session's principal with that of a new token.
     case authenticate(token: String)
-    /// Lists the members of a topic.
+    /// Lists who is present in a topic.
     case presence(TopicName)
     /// Sets the state that this connection shows to other members of a topic: one JSON value, or empty for none.
     indirect case setPresence(TopicName, state: [UInt8])
     /// Reports that the user started or stopped typing in a topic. `state` is shown to the others: one JSON value, or
     /// empty for none.
     indirect case typing(TopicName, isTyping: Bool, state: [UInt8])
-    /// Sends a request to one of a topic's responders. Answered by one ``Reply/requested(_:)`` for each reply of the
-    /// responder, and one for the end.
+    /// Sends a request to one of a topic's responders. Answered by one ``Reply/requested(_:)`` for each reply from the
+    /// responder, then by a final one that marks the end.
     indirect case request(Ask)
     /// Replies to a request that this connection received.
     indirect case reply(RequestReply)
@@ -49,7 +49,8 @@ package enum Command: Sendable {
     case ping
     /// Closes the connection with a WebSocket close code, because the client has finished or violated its protocol.
     case close(code: UInt16, reason: String)
-    /// A request that the protocol found invalid. It is refused in its turn, so that replies keep their order.
+    /// A request that the protocol found invalid. It is refused in sequence with the other requests, so that replies
+    /// stay in order.
     case refuse(Refusal)
 
     /// A subscription to one or more topics. Each filter gets its own reply.
@@ -61,8 +62,8 @@ package enum Command: Sendable {
         package var presence: PresenceOptions
         /// Whether the connection answers the topic's requests. Only allowed with an exact topic name.
         package var responds: Bool
-        /// Whether the subscriber gets a table's rows before its changes. nil means yes if the table is named exactly
-        /// and `since` is nil.
+        /// Whether the subscriber gets a table's rows before its changes. If nil, defaults to true when the filter has
+        /// no wildcard and `since` is nil.
         package var snapshot: Bool?
         /// The queue group that the connection joins. Only allowed with an exact topic name, and without `since` or
         /// conditions.
@@ -102,14 +103,14 @@ package enum Command: Sendable {
         case none
         /// Who is typing.
         case typing
-        /// Who joins and leaves. The subscriber itself is not a member. Only allowed with an exact topic name.
+        /// Who joins and leaves. The subscriber itself is not shown as present. Only allowed with an exact topic name.
         case observer
-        /// Who joins, leaves and types. The subscriber itself becomes a member that the others see. Only allowed with
-        /// an exact topic name.
+        /// Who joins, leaves and types. The subscriber itself is shown to the others as present. Only allowed with an
+        /// exact topic name.
         case member
     }
 
-    /// Where a subscription starts: at the same place in all its topics, or at a cursor for each topic.
+    /// Where a subscription starts: at the same point in all its topics, or at a cursor for each topic.
     package enum Since: Sendable {
         case start(ReadStart)
         /// Topics without a cursor start at their oldest message.
@@ -181,8 +182,8 @@ package enum Command: Sendable {
         /// One JSON value, byte for byte. The last reply can be empty.
         package var payload: [UInt8]
         package var isLast: Bool
-        /// Why the responder could not carry out the request, in its own words; nil if it did not fail. A reply with a
-        /// failure is the last one and has no payload.
+        /// The responder's error message; nil if the request did not fail. A reply with a failure is the last one and
+        /// has no payload.
         package var failure: String?
 
         package init(replyTo: UInt64, payload: [UInt8], isLast: Bool) {
@@ -200,12 +201,12 @@ package enum Command: Sendable {
         package static let failureLimit = 4_096
     }
 
-    /// A request of an operator to trace messages.
+    /// An operator's request to trace messages.
     package struct Trace: Sendable {
         package var subject: TraceSubject
         /// Whether to trace messages from now on. If false, the reply only describes the subscribers of the topic.
         package var follows: Bool
-        /// The principal to check if the user has no connection now; nil if it is not known.
+        /// The principal whose permissions are checked if the user is not connected; nil if unknown.
         package var absentee: Principal?
 
         package init(_ subject: TraceSubject, follows: Bool = true, absentee: Principal? = nil) {
@@ -274,7 +275,7 @@ package enum Command: Sendable {
 
 /// How far a message must get before the publisher receives a reply.
 package enum Acknowledgement: String, Sendable {
-    /// The publisher only hears about refusals.
+    /// The publisher gets a reply only if the message is refused.
     case none
     /// This node has assigned the message an offset.
     case accepted

@@ -15,7 +15,7 @@ package enum Refusal: Error, Equatable, Sendable {
     case rowUnknown(TopicName, String)
     /// The client asked for rows of a topic that is not a table.
     case notATable(TopicName)
-    /// The feature is not implemented, or not available for this kind of topic. The text says which.
+    /// The feature is not implemented, or not available for this kind of topic. The text says which case applies.
     case notSupported(String)
     /// The cursor contains partitions that this node has already forgotten. So the node cannot tell which messages the
     /// client missed.
@@ -29,7 +29,8 @@ package enum Refusal: Error, Equatable, Sendable {
     case addressLimit
     /// Too many clients are connecting at the same time.
     case connectRateLimit
-    /// Web pages of this origin, or requests for this host, need a token. The text says which, and what would help.
+    /// Requests from this web origin, or to this host, need a token. The text says which case applies and how to fix
+    /// it.
     case originForbidden(String)
     case subscriptionLimit(Int)
     /// The SQL query is invalid or not allowed. The text gives the reason.
@@ -38,30 +39,30 @@ package enum Refusal: Error, Equatable, Sendable {
     case tableUnknown(String)
     /// The maximum number of traces is already running.
     case traceLimit(Int)
-    /// The node already runs its maximum number of queries.
+    /// The node has reached the limit of concurrent queries.
     case queryLimit(Int)
-    /// The user already runs their maximum number of queries. For anonymous clients, the limit applies to the IP
+    /// The user has reached the limit of concurrent queries. For anonymous clients, the limit applies to the IP
     /// address.
     case queryShare(Int)
-    /// Too many queries of the connection are waiting, or their texts are too long together.
+    /// The connection's queued queries exceed the limit on their number or total size.
     case queryLine(Int, bytes: Int)
-    /// The node or the connection has reached its limit of announced memberships, which is the value.
+    /// The node or the connection has reached its limit of presence entries. The associated value is the limit.
     case presenceLimit(Int)
-    /// The user may not create another acknowledging group on this topic, or in the cluster if the topic is nil. There
-    /// are `all` groups, and the user created `own` of them.
+    /// The user has reached the limit of acknowledging groups for this topic, or for the cluster if the topic is nil.
+    /// `all` is the total number of groups, and `own` is how many the user created.
     case groupLimit(TopicName?, own: Int, all: Int)
     /// The request got no answer, or only part of one.
     case requestFailed(RequestFailure)
     /// The node is shutting down and accepts no new work.
     case draining
-    /// The node cannot write records at the moment, or until an operator helps. The text gives the reason.
+    /// The node cannot write records, either temporarily or until an operator intervenes. The text gives the reason.
     case unavailable(String)
     /// The cluster has no member with this name. The text lists the members.
     case memberUnknown(String)
-    /// The member cannot be removed, or cannot leave, at the moment. The text gives the reason and says what would
-    /// help.
+    /// The cluster member cannot be removed, or cannot leave, at the moment. The text gives the reason and suggests a
+    /// fix.
     case memberNeeded(String)
-    /// The node is already making a backup. The text says which one, and what would help.
+    /// The node is already making a backup. The text identifies the backup and says what to do.
     case backupUnderWay(String)
     /// The user has no schedule with this id.
     case scheduleUnknown(String)

@@ -2,7 +2,7 @@ import Model
 
 /// The answer to one request. Large and rare cases are `indirect`, so that the frequent replies stay small.
 package enum Reply: Sendable {
-    /// One filter of a subscription is active. `cursors` has one entry for an exact name, and one for each topic that
+    /// One filter of a subscription is active. `cursors` has one entry for an exact name, or one for each topic that
     /// matches a wildcard.
     case subscribed(TopicFilter, cursors: [(topic: TopicName, cursor: Cursor)], recovered: Bool, missed: UInt64)
     case unsubscribed(TopicFilter)
@@ -10,7 +10,7 @@ package enum Reply: Sendable {
     indirect case topicCreated(TopicDefinition)
     indirect case topicChanged(TopicDefinition)
     case topicDestroyed(TopicName)
-    /// `more` is true if the limit cut off the list.
+    /// `more` is true if the limit truncated the list.
     case topics([TopicDefinition], more: Bool)
     indirect case topic(TopicDescription)
     case permission(TopicDefinition)
@@ -31,9 +31,9 @@ package enum Reply: Sendable {
     indirect case authenticated(Principal)
     indirect case cluster(ClusterSummary)
     indirect case figures(StatusReport)
-    /// The metrics follow as notices.
+    /// Confirms that the metrics will be sent as notices.
     case followingFigures
-    /// Events of a trace. From time to time the list is empty, so that the node notices when the client is gone.
+    /// Events of a trace. An empty list is sent periodically, so that the node notices when the client is gone.
     case traced([TraceEvent], isLast: Bool)
     case pong
     case refused(Refusal)
@@ -50,7 +50,7 @@ package enum Reply: Sendable {
 }
 
 extension Reply {
-    /// Whether this reply fits a command. A refusal fits every command.
+    /// Whether this is a valid reply to the command. A refusal is valid for every command.
     package func answers(_ command: Command) -> Bool {
         switch (command, self) {
         case (_, .refused), (.subscribe, .subscribed), (.unsubscribe, .unsubscribed), (.publish, .published),
@@ -69,7 +69,7 @@ extension Reply {
 
 /// The progress of a request.
 package enum RequestProgress: Equatable, Sendable {
-    /// One reply of the responder. `source` is the responder's session.
+    /// One reply from the responder. `source` is the responder's session.
     case part(TopicName, payload: [UInt8], source: String, time: WallTime)
     /// The responder has finished after this number of replies.
     case finished(TopicName, replies: Int)
@@ -80,7 +80,7 @@ package enum RequestProgress: Equatable, Sendable {
 /// A request that this connection should answer.
 package struct RequestNotice: Equatable, Sendable {
     package let topic: TopicName
-    /// The number by which this connection answers the request. Other connections cannot use it.
+    /// The number that this connection uses to answer the request. Other connections cannot use it.
     package let replyTo: UInt64
     /// The user who sent the request; empty for an anonymous user.
     package let user: String
@@ -111,7 +111,7 @@ package struct TopicDescription: Sendable {
     }
 }
 
-/// A message to a client that does not answer a request.
+/// A message to a client, other than a reply to a request.
 package enum Notice: Sendable {
     /// The first message on every connection. `authenticateWithin` is the time that an unauthenticated client has to
     /// log in.
@@ -124,7 +124,7 @@ package enum Notice: Sendable {
     case subscriptionEnded(TopicName, Refusal)
     /// A member of a topic joined, left or changed its state.
     indirect case presence(PresenceEvent)
-    /// The number of members of a topic that is too large for single events.
+    /// The number of members present in a topic that has too many to report individually.
     case presenceCount(TopicName, Int)
     /// Another user started typing. The event `left` means that the user stopped.
     indirect case typing(PresenceEvent)

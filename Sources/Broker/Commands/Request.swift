@@ -19,7 +19,7 @@ package struct RequestReference: Sendable {
     package let method: String
     /// Whether the client wants a reply on success. Refusals are always sent.
     package let wantsReply: Bool
-    /// The protocol's number of the batch that contains the request; nil outside a batch.
+    /// The number that the protocol assigned to the request's batch; nil outside a batch.
     package let batch: UInt32?
 
     package init(id: [UInt8]?, method: String, wantsReply: Bool = true, batch: UInt32? = nil) {

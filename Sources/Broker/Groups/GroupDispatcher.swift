@@ -1,31 +1,32 @@
 import DequeModule
 import Model
 
-/// The messages of one group that one node dispatches: those that wait, those in flight, and the position in the log.
+/// One node's dispatch state for one queue group: queued messages, in-flight messages, and the read position in the
+/// log.
 ///
 /// A message is *outstanding* from the moment it is enqueued until it is settled. It is settled when it was
-/// acknowledged or given up. So every message up to ``taken`` that is not outstanding is settled.
+/// acknowledged or abandoned. So every message up to ``taken`` that is not outstanding is settled.
 struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
-    /// Messages up to this cursor were enqueued, or another node dispatches them.
+    /// Each message up to this cursor has been enqueued here or is dispatched by another node.
     var taken: Cursor
-    /// While the group reads the log: messages up to this local sequence number were read.
+    /// The last local sequence number that the group has read. Used only while it reads from the log.
     var after: UInt64 = 0
     /// Whether the group follows the live stream. If not, it reads the log.
     var isCaughtUp = false
     var read: ReadID?
-    /// Messages to dispatch again. They go before the others.
+    /// Messages to redeliver. They are dispatched before new messages.
     private var again = Deque<Work>()
     private var fresh = Deque<Work>()
     private(set) var waitingCount = 0
     /// The payload bytes of the waiting messages.
     private(set) var waitingBytes = 0
-    /// Offsets that were enqueued before the dispatcher went back in the log. They are not enqueued again.
+    /// Offsets that were enqueued before the dispatcher rewound its read position. They are not enqueued again.
     var skipped = OffsetRanges()
     private(set) var inFlight: [UInt64: InFlightMessage] = [:]
     private(set) var members: LoadBalancer<GroupMember>
-    /// Members that declined a message, and the time until which they get none; earliest first.
+    /// Members that are paused because they declined a message, and when each pause ends; earliest first.
     private var resting = Deque<(session: String, until: MonotonicTime)>()
     /// Whether the group's record must be written even if it has not changed.
     var isRefreshDue = false
@@ -80,7 +81,7 @@ struct GroupDispatcher {
         waitingBytes += change * work.bytes
     }
 
-    /// Whether the queue is full. Groups that read the log use only part of the limits, given by `share`.
+    /// Whether the queue is full. Groups that read the log use only a fraction of the limits, determined by `share`.
     func isFull(_ limits: (messages: Int, bytes: Int), share: Int = 1) -> Bool {
         waitingCount >= limits.messages / share || waitingBytes >= limits.bytes / share
     }
@@ -110,8 +111,7 @@ struct GroupDispatcher {
 
     /// Chooses the member that gets a message; nil if no member has room.
     ///
-    /// Members on this node come first. Among several, the one with the fewest messages in flight is chosen. Members
-    /// with equal numbers take turns.
+    /// Members on this node are preferred, then those with the fewest messages in flight. Ties are broken round-robin.
     ///
     /// - Parameter unreachable: nodes whose members get no messages.
     mutating func chooseMember(
@@ -138,7 +138,7 @@ struct GroupDispatcher {
         inFlight[number] = InFlightMessage(work: work, address: address, deadline: deadline)
     }
 
-    /// Removes a message from its member; nil if this session has no message with this number.
+    /// Takes back an in-flight message from a member. Returns nil if the session has no message with this number.
     mutating func revoke(_ number: UInt64, from session: String) -> InFlightMessage? {
         guard let flight = inFlight[number], flight.address.session == session else { return nil }
         inFlight[number] = nil
@@ -149,7 +149,7 @@ struct GroupDispatcher {
         return flight
     }
 
-    /// Gives a member no messages until `time`. Each call must pass a time that is not earlier than the previous one.
+    /// Pauses delivery to a member until `time`. `time` must not decrease from one call to the next.
     mutating func pause(_ session: String, until time: MonotonicTime) {
         guard members[session]?.isResting == false else { return }
         members.edit(session) { $0.isResting = true }
@@ -173,7 +173,7 @@ struct GroupDispatcher {
     ///
     /// - Parameters:
     ///   - floor: the offset of each partition up to which everything is already known to be settled.
-    ///   - letters: messages that wait to be written to the dead letters. They are still outstanding.
+    ///   - letters: messages not yet written to the dead-letter topic. They are still outstanding.
     func settled(after floor: (Partition) -> UInt64, except letters: [Work], where isOwned: (Partition) -> Bool)
         -> OffsetRanges
     {

@@ -86,8 +86,8 @@ package struct DeliveryNotice: Sendable {
     package let item: Sequenced
     package let group: String
     package let attempt: Int
-    /// The number by which this connection acknowledges the message; nil if it need not. Other connections cannot use
-    /// it.
+    /// The number that this connection uses to acknowledge the message; nil if no acknowledgement is needed. The number
+    /// is valid only on this connection.
     package let acknowledgementID: UInt64?
 
     package init(item: Sequenced, group: String, attempt: Int, acknowledgementID: UInt64?) {

@@ -1,6 +1,6 @@
 import Model
 
-/// The members, on all nodes, of the groups that one event loop dispatches messages to.
+/// The members of the queue groups that one event loop is responsible for. They can be connected to any node.
 package struct GroupMembers {
     private let home: NodeID
     private var balancers: [GroupKey: LoadBalancer<GroupMember>] = [:]
@@ -9,7 +9,7 @@ package struct GroupMembers {
     /// The group of each announced member.
     private var groups: [PresenceKey: GroupKey] = [:]
 
-    /// - Parameter home: this node. Its members are preferred.
+    /// - Parameter home: this node. Group members connected to it are preferred.
     package init(home: NodeID) { self.home = home }
 
     /// The members of a group; nil if it has none.
@@ -52,7 +52,7 @@ struct GroupMember: Assignee {
     /// The numbers of the member's messages in flight.
     var inFlight: Set<UInt64> = []
     var bytes = 0
-    /// Whether the member declined a message and gets none for a short time.
+    /// Whether the member is briefly paused because it declined a message.
     var isResting = false
 
     var load: Int { inFlight.count }

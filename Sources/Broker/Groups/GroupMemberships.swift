@@ -14,7 +14,7 @@ package struct GroupMemberships {
 
     private struct Client {
         var groups: [TopicName: Membership] = [:]
-        /// The messages that the client must acknowledge, by the numbers that it uses for them.
+        /// The messages that the client must acknowledge, keyed by the number that the client sees.
         var work = OpenItems<DeliveryID>()
 
         var isEmpty: Bool { groups.isEmpty && work.isEmpty }
@@ -41,10 +41,10 @@ package struct GroupMemberships {
         clients.isEmpty ? nil : clients[connection]?.groups[topic]?.key
     }
 
-    /// Why a connection may not join a group in another topic; nil if it may, or if it already is a member in this
-    /// topic.
+    /// Why a connection may not join a queue group in one more topic; nil if it may, or if it is already in a group in
+    /// this topic.
     ///
-    /// - Parameter announced: the number of all memberships that this loop has announced, of any kind.
+    /// - Parameter announced: the total number of presence entries, of any kind, that this loop has announced.
     package func refusal(_ topic: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
         if clients[connection]?.groups[topic] != nil { return nil }
         let limit = settings.presencesPerConnection
@@ -65,7 +65,7 @@ package struct GroupMemberships {
             clients[connection]!.groups[topic]!.announcement = announcement
             clients[connection]!.groups[topic]!.ackTimeout = max(before!.ackTimeout, ackTimeout)
         } else {
-            // The messages of its previous group go to other members.
+            // Unacknowledged messages from the connection's previous group go to other members.
             clients[connection, default: Client()].work.removeAll(of: topic)
             clients[connection]!.groups[topic] = Membership(
                 key: key, announcement: announcement, ackTimeout: ackTimeout)
@@ -112,7 +112,7 @@ package struct GroupMemberships {
 
     /// Records that a member must acknowledge a message.
     ///
-    /// - Returns: the number by which the member acknowledges it.
+    /// - Returns: the number that the member uses to acknowledge the message.
     package mutating func add(_ work: GroupDelivery, _ turn: inout Turn) -> UInt64 {
         let (connection, topic) = (work.connection, work.key.topic)
         let number = turn.nextNumber()
@@ -125,7 +125,8 @@ package struct GroupMemberships {
     /// The offsets to report to a member before it receives a message. They belong to earlier messages, which went to
     /// other members.
     ///
-    /// - Parameter unseen: the offsets that were not reported to the member yet. Those after the message stay in it.
+    /// - Parameter unseen: the offsets that were not reported to the member yet. Offsets after the message remain in
+    ///   `unseen`.
     package mutating func takePassed(
         _ unseen: inout Cursor, before offset: UInt64, of partition: Partition, _ connection: ConnectionID,
         in topic: TopicName
@@ -182,7 +183,7 @@ package struct GroupMemberships {
         edit(connection) { $0.work.remove(number) }
     }
 
-    /// Changes the data of a connection, and removes it if nothing is left.
+    /// Updates a connection's state, and removes the state if it is then empty.
     private mutating func edit(_ connection: ConnectionID, _ change: (inout Client) -> Void) {
         guard clients[connection] != nil else { return }
         change(&clients[connection]!)

@@ -4,7 +4,7 @@ import Model
 /// The progress of a group with acknowledgements, as stored in the topic `$groups`.
 ///
 /// Each node writes what it has settled in the partitions that it dispatches, and merges what the others have written.
-/// A message that one node has settled is settled for all.
+/// A message that one node has settled is settled on all nodes.
 ///
 /// The messages are JSON, so that people can read them:
 /// `{"topic","group","user","generation","start","done","settled"}`. Cursors and ranges are in their compact text form.
@@ -14,23 +14,25 @@ package struct GroupRecord: Equatable {
         guard let name = try? TopicName("$groups") else { preconditionFailure("$groups is a topic's name") }
         return name
     }()
-    /// How many messages `$groups` keeps. Active groups are written again long before their records are dropped.
+    /// How many messages `$groups` keeps. The records of active groups are rewritten long before retention would drop
+    /// them.
     static let retentionMessages: UInt64 = 50_000
 
     package let key: GroupKey
     package let generation: UInt32
-    /// The user who created the group, and whose limit it counts towards; nil if an older version wrote the record.
+    /// The user who created the group; nil if an older version wrote the record. The group counts towards this user's
+    /// limit.
     var user: String?
     /// Where the group started. Earlier messages never belonged to the group.
     package var start: Cursor
-    /// All messages up to here were acknowledged or given up.
+    /// All messages up to here were acknowledged or abandoned.
     private(set) var done: Cursor
-    /// Messages after `done` that were acknowledged or given up, while earlier ones are still outstanding. Older
+    /// Messages after `done` that were acknowledged or abandoned, while earlier ones are still outstanding. Older
     /// versions neither write nor read this field.
     private(set) var settled = OffsetRanges()
 
     /// The maximum number of ranges in ``settled``. If there are more, only the longest are kept. After a crash, the
-    /// messages of the others are delivered again.
+    /// messages in the discarded ranges are redelivered.
     static let rangeLimit = 256
 
     package init(key: GroupKey, generation: UInt32, user: String?, start: Cursor, done: Cursor = Cursor()) {
@@ -101,7 +103,7 @@ package struct GroupRecord: Equatable {
     /// record has settled.
     mutating func merge(_ other: GroupRecord) {
         var other = other
-        // Messages between the two starts are settled only if one of the records says so.
+        // Messages between the two start cursors are settled only if one of the records says so.
         let differing = Set(start.offsets.keys).union(other.start.offsets.keys).filter { start[$0] != other.start[$0] }
         openDone(of: differing)
         other.openDone(of: differing)
@@ -113,20 +115,20 @@ package struct GroupRecord: Equatable {
         markDone(other.settled)
     }
 
-    /// Adds messages that were acknowledged or given up.
+    /// Adds messages that were acknowledged or abandoned.
     mutating func markDone(_ ranges: OffsetRanges) {
         settled.formUnion(ranges)
         absorbSettled()
     }
 
-    /// Converts `done` of some partitions to ranges that begin at this record's start.
+    /// For the given partitions, converts `done` to ranges that begin at this record's start.
     private mutating func openDone(of partitions: Set<Partition>) {
         guard !partitions.isEmpty else { return }
         for partition in partitions { settled.insert(after: start[partition], through: done[partition], of: partition) }
         done = Cursor(done.offsets.filter { !partitions.contains($0.key) })
     }
 
-    /// Moves `done` forward over ranges that follow it without a gap, and limits the number of ranges.
+    /// Advances `done` past contiguous settled ranges, and caps the number of remaining ranges.
     private mutating func absorbSettled() {
         for partition in settled.partitions {
             let floor = floor(of: partition)
@@ -142,7 +144,7 @@ package struct GroupRecord: Equatable {
     /// The offset up to which the group needs no more messages of a partition.
     func floor(of partition: Partition) -> UInt64 { max(start[partition], done[partition]) }
 
-    /// Whether a message was acknowledged or given up, on any node.
+    /// Whether a message was acknowledged or abandoned, on any node.
     func isSettled(_ offset: UInt64, of partition: Partition) -> Bool {
         offset <= done[partition] || settled.contains(offset, of: partition)
     }

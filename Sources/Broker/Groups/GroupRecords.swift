@@ -2,32 +2,32 @@ import Model
 
 /// The records of all groups with acknowledgements, as merged from `$groups`.
 ///
-/// Every such group uses memory on each node, even without members. So a group expires if no new record of it is
-/// written to `$groups`. This type decides which groups have expired, and which records must be written again to prevent
-/// that. It also counts the groups towards the limits of the users who created them.
+/// Every such group uses memory on each node, even without members. So a group expires unless its record is renewed in
+/// `$groups`. This type decides which groups have expired, and which records must be written again to prevent that. It
+/// also counts the groups towards the limits of the users who created them.
 package struct GroupRecords {
     /// What a record from `$groups` has changed.
     package enum Change {
-        /// Nothing, because the record is older than the known group, or there are too many groups.
+        /// Nothing changed, because the record is older than the known group, or there are too many groups.
         case none
         /// The known group has expired, and there is no room for the new one.
         case expired
         /// There is a new group. It replaces an earlier group with the same name, if there was one.
         case created
-        /// The progress of a known group.
+        /// The record was merged into the progress of a known group.
         case merged(before: GroupRecord, after: GroupRecord)
     }
 
     private let settings: ShardSettings
     private let origin: Origin
     private var known = KnownGroups()
-    /// When to check which records must be written again, so that no node forgets a group that has members.
+    /// When to check which records must be renewed, so that no node forgets a group that has members.
     private(set) var renewalsAt = MonotonicTime.distantFuture
     private var isRenewalDue = false
     /// The earliest time of the next search for expired groups.
     private var nextSearchAt = MonotonicTime.zero
 
-    /// - Parameter origin: this node's current run.
+    /// - Parameter origin: this node's current origin.
     package init(settings: ShardSettings, origin: Origin) {
         self.settings = settings
         self.origin = origin
@@ -46,7 +46,7 @@ package struct GroupRecords {
         known[key].flatMap { $0.record.generation == generation ? $0 : nil }
     }
 
-    /// Whether a message was already acknowledged or given up, on any node.
+    /// Whether a message was already acknowledged or abandoned, on any node.
     func isSettled(_ offset: UInt64, of partition: Partition, _ key: GroupKey) -> Bool {
         known[key]?.record.isSettled(offset, of: partition) == true
     }
@@ -59,7 +59,7 @@ package struct GroupRecords {
 
     // MARK: Merging
 
-    /// Counts a record that has arrived. Returns whether this makes a check of all records due.
+    /// Counts a received record. Returns whether it is now time to check all records for renewal.
     package mutating func countArrival() -> Bool {
         known.recordCount += 1
         guard known.recordCount % (settings.groupRefresh / 10) == 0 else { return false }
@@ -133,8 +133,8 @@ package struct GroupRecords {
 
     // MARK: Renewals
 
-    /// Whether to write a group's record again, so that the group expires on no node. Groups from older versions have
-    /// no user and never expire.
+    /// Whether a group's record must be renewed to keep the group from expiring on any node. Groups from older versions
+    /// have no user and never expire.
     func needsRenewal(_ group: KnownGroup, at time: WallTime, _ topics: Topics) -> Bool {
         guard group.record.user != nil else { return false }
         let age = time.milliseconds - group.spokenOfAt.milliseconds
@@ -158,8 +158,8 @@ package struct GroupRecords {
         return true
     }
 
-    /// Of the groups that this loop dispatches, returns those whose records must be written again, before `$groups`
-    /// drops them or the groups expire. Returns none if no check is due.
+    /// Returns this loop's groups whose records must be renewed before `$groups` drops the record or the group expires.
+    /// The result is empty if no check is due.
     ///
     /// Groups that had no members for a long time are not renewed.
     package mutating func dueRenewals(
@@ -182,7 +182,7 @@ package struct GroupRecords {
 /// Reads `$groups` from its beginning at startup.
 struct GroupRecordReader {
     private let settings: ShardSettings
-    /// Whether all records that existed at startup are read.
+    /// Whether all records that existed at startup have been read.
     private(set) var isFinished = false
     private var read: ReadID?
     private var cursor = Cursor()
@@ -190,7 +190,7 @@ struct GroupRecordReader {
 
     init(settings: ShardSettings) { self.settings = settings }
 
-    /// Whether the reader must continue, because the last read has failed.
+    /// Whether the reader must be resumed, because the last read has failed.
     var isStopped: Bool { !isFinished && read == nil }
 
     /// Requests the next page, unless a read is running.

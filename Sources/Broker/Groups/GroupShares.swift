@@ -1,28 +1,29 @@
 import Model
 
-/// Decides which partitions of groups with acknowledgements this node dispatches: its own, and some of those that ended
-/// origins have left.
+/// Decides which partitions this node dispatches to acknowledging groups: its own partitions, and a share of those left
+/// by ended origins.
 ///
 /// Each partition of an ended origin is dispatched by one living node. All nodes calculate the same result, if they
-/// know the same living nodes. So they decide only when nothing has changed for ``ShardSettings/takeoverDelay``. If
-/// nodes come and go all the time, they decide after ``ShardSettings/takeoverTimeout`` anyway.
+/// know the same living nodes. They therefore reassign partitions only after the cluster has been stable for
+/// ``ShardSettings/takeoverDelay``. If nodes keep starting and stopping, reassignment happens after
+/// ``ShardSettings/takeoverTimeout`` anyway.
 package struct GroupShares {
     private let own: Origin
     private let delay: Duration
     private let timeout: Duration
     private let firstDelay: Duration
-    /// The runs of other nodes that are alive.
+    /// The origins of the live peers.
     private var living: Set<Origin> = []
-    /// The runs that counted as alive at the last decision; nil before the first decision.
+    /// The origins that counted as alive at the last assignment; nil before the first assignment.
     package private(set) var settled: Set<Origin>?
-    /// When runs in `settled` disappeared that are no longer alive.
+    /// For each origin in `settled` that is no longer alive, the time when it disappeared.
     private var wentAt: [Origin: MonotonicTime] = [:]
-    /// Runs that did not count as alive at the last decision, but were alive since then. This node skipped their
-    /// messages in that time.
+    /// Origins that counted as dead at the last assignment but have been seen alive since. This node skipped their
+    /// messages while they were alive.
     private var returned: Set<Origin> = []
-    /// When ``settle(at:)`` must be called.
+    /// When ``reassign(at:)`` must be called.
     package private(set) var dueAt = MonotonicTime.distantFuture
-    /// The latest time to which new changes can postpone the decision.
+    /// The deadline for the next assignment, even if the cluster keeps changing.
     private var limit = MonotonicTime.distantFuture
 
     package init(own: Origin, settings: ShardSettings) {
@@ -41,11 +42,11 @@ package struct GroupShares {
 
     /// Whether this node dispatches a partition's messages.
     package func includes(_ partition: Partition, of key: GroupKey) -> Bool {
-        // A run that was just discovered dispatches its own messages from the first one on.
+        // A newly discovered origin dispatches all of its own messages.
         partition.origin == own || !living.contains(partition.origin) && included(partition, of: key)
     }
 
-    /// Whether this node dispatches a partition's messages according to the last decision.
+    /// Whether this node dispatches a partition's messages according to the last assignment.
     package func included(_ partition: Partition, of key: GroupKey) -> Bool {
         let origin = partition.origin
         if origin == own { return true }
@@ -56,17 +57,16 @@ package struct GroupShares {
         }
     }
 
-    /// Whether a run was alive since the last decision, but did not count as alive then.
+    /// Whether an origin counted as dead at the last assignment but has been seen alive since.
     package func hasReturned(_ run: Origin) -> Bool { returned.contains(run) }
 
-    /// Whether a run is alive or has just disappeared. No other node has taken over its partitions yet.
+    /// Whether an origin is alive or has just disappeared. No other node has taken over its partitions yet.
     package func hasSeenLately(_ run: Origin) -> Bool { living.contains(run) || wentAt[run] != nil }
 
-    /// Updates which runs are alive.
+    /// Updates the set of live origins.
     ///
-    /// - Parameter hasOtherNews: whether the caller also reports another change, so that the runs can be the same as
-    ///   before.
-    /// - Returns: when ``settle(at:)`` is due; nil if nothing changed.
+    /// - Parameter hasOtherNews: whether something else has changed too, in which case `runs` may be unchanged.
+    /// - Returns: when ``reassign(at:)`` is due; nil if nothing changed.
     package mutating func update(_ runs: Set<Origin>, hasOtherNews: Bool, at now: MonotonicTime) -> MonotonicTime? {
         let before = living
         living = runs
@@ -81,9 +81,9 @@ package struct GroupShares {
         return dueAt
     }
 
-    /// Decides again which partitions this node dispatches.
+    /// Recomputes which partitions this node dispatches.
     ///
-    /// - Returns: the runs that were back since the last decision; nil if nothing changed.
+    /// - Returns: the origins that have reappeared since the last assignment; nil if nothing changed.
     package mutating func reassign(at now: MonotonicTime) -> Set<Origin>? {
         dueAt = .distantFuture
         let before = settled
@@ -92,8 +92,8 @@ package struct GroupShares {
         return before != settled || !returned.isEmpty ? returned : nil
     }
 
-    /// The runs that disappeared less than `delay` ago. Another change caused this decision, so they still count as
-    /// alive until their own delay is over.
+    /// The origins that disappeared less than `delay` ago. A different change triggered this assignment, so each of
+    /// them counts as alive until its own delay has elapsed.
     private mutating func justGone(at now: MonotonicTime) -> [Origin] {
         wentAt = wentAt.filter { $0.value + delay > now }
         if let first = wentAt.values.min() {

@@ -1,7 +1,6 @@
 import Model
 
-/// The groups with acknowledgements of the whole cluster, as stored in `$groups`. They are counted by topic and by
-/// user.
+/// All acknowledging groups in the cluster, as stored in `$groups`, with counts per topic and per user.
 struct KnownGroups {
     private var groups: [GroupKey: KnownGroup] = [:]
     private var keysOfTopics: [TopicName: Set<GroupKey>] = [:]
@@ -41,8 +40,8 @@ struct KnownGroups {
         keys(of: topic).count { groups[$0]?.record.user == user }
     }
 
-    /// Whether another group can be accepted from another node. Nodes that were separated can create more groups
-    /// together than the limit allows, so the limit is higher here.
+    /// Whether there is room for a group created on another node. During a network partition, the nodes can together
+    /// exceed the configured limit, so a higher limit applies here.
     func hasRoomForMerged(within settings: ShardSettings) -> Bool { count < Self.reserve * settings.groups }
 
     /// Why a user may not create another group in a topic; nil if the user may.
@@ -62,8 +61,8 @@ struct KnownGroups {
 
     /// Whether a user can create another group if there are `all` groups, of which the user created `own`.
     ///
-    /// A user gets at most half of the limit, so that nobody can use it up alone. If several users have used it up
-    /// together, managers and users with very few groups can still create some.
+    /// One user can create at most half of the allowed groups, so nobody can exhaust the limit alone. If several users
+    /// exhaust it together, managers and users with very few groups can still create groups.
     private static func hasRoom(_ limit: Int, all: Int, own: Int, _ manages: Bool) -> Bool {
         guard all < reserve * limit else { return false }
         if manages { return own < limit }

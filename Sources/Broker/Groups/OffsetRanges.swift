@@ -50,7 +50,7 @@ package struct OffsetRanges: Equatable {
         for (partition, set) in other.sets { sets[partition, default: RangeSet()].formUnion(set) }
     }
 
-    /// Removes the offsets up to `floor`, and those that follow it without a gap.
+    /// Removes the offsets up to `floor`, and any contiguous offsets after it.
     ///
     /// - Returns: the last removed offset after `floor`; `floor` if there is none.
     mutating func removePrefix(after floor: UInt64, of partition: Partition) -> UInt64 {
@@ -84,8 +84,8 @@ package struct OffsetRanges: Equatable {
 extension OffsetRanges {
     /// The ranges as base64url text.
     ///
-    /// The data are the version and the number of partitions. Each partition has its node, epoch, generation and number
-    /// of ranges. Each range has its distance from the end of the previous one, and its length.
+    /// The encoding starts with the version and the number of partitions. Each partition has its node, epoch,
+    /// generation and number of ranges. Each range has its distance from the end of the previous one, and its length.
     package var compactText: String {
         var writer = ByteWriter()
         writer.u8(Self.formatVersion)
@@ -106,7 +106,7 @@ extension OffsetRanges {
         return base64URLEncode(writer.bytes)
     }
 
-    /// Decodes the compact text and checks it completely.
+    /// Decodes and fully validates the compact text.
     package init(compactText: String) throws(FormatError) {
         guard let bytes = base64URLDecode(compactText.utf8) else { throw .invalid("ranges text") }
         var reader = ByteReader(bytes)
@@ -123,7 +123,7 @@ extension OffsetRanges {
             for _ in 0..<count {
                 let (lower, isBeyond) = end.addingReportingOverflow(try reader.varint())
                 let (upper, isTooLong) = lower.addingReportingOverflow(try reader.varint())
-                // Offsets start at 1. Ranges that touch must be written as one.
+                // Offsets start at 1. Adjacent ranges must be merged.
                 guard !isBeyond, !isTooLong, lower > end, upper > lower else { throw .invalid("ranges") }
                 sets[partition, default: RangeSet()].insert(contentsOf: lower..<upper)
                 end = upper

@@ -3,8 +3,8 @@ import Model
 /// Dispatches messages to the members of queue groups, for one event loop.
 ///
 /// The node on which a message was published gives it to one member of each group. The member can be connected to any
-/// node. If the node dies, a living node takes over its remaining messages. On each node, one event loop is responsible
-/// for a group.
+/// node. If the publishing node dies, a living node takes over its remaining messages. On each node, one event loop is
+/// responsible for a group.
 ///
 /// The topic `$groups` stores the progress of groups with acknowledgements. Other groups exist only while they have
 /// members.
@@ -19,7 +19,7 @@ package struct QueueGroups {
     private var records: GroupRecords
     private var reader: GroupRecordReader
     private var shares: GroupShares
-    /// Living nodes that this node cannot reach. Their members get no messages.
+    /// Living nodes that this node cannot reach. Group members connected to them get no messages.
     private var unreachable: Set<NodeID> = []
     /// The group of each message in flight, by the message's number.
     private var groupsOfDeliveries: [UInt64: GroupKey] = [:]
@@ -27,7 +27,7 @@ package struct QueueGroups {
     private var restless: Set<GroupKey> = []
     /// Groups with progress that is not written to `$groups` yet.
     private var changed: Set<GroupKey> = []
-    /// Messages that had their last attempt and wait to be written to the dead letters.
+    /// Messages that have used up their attempts and are not yet written to the dead-letter topic.
     private var deadLetters: [(key: GroupKey, work: GroupDispatcher.Work)] = []
     /// Acknowledgements that did not reach the node that dispatched the message. They are sent again.
     private var untold: [(id: DeliveryID, session: String)] = []
@@ -47,7 +47,7 @@ package struct QueueGroups {
         reader = GroupRecordReader(settings: settings)
     }
 
-    /// Whether there are no groups, so that messages need not be offered.
+    /// Whether there are no groups, so that the caller can skip offering messages to them.
     package var isEmpty: Bool { keysOfTopics.isEmpty }
 
     /// The number of known groups with acknowledgements.
@@ -272,7 +272,7 @@ package struct QueueGroups {
         turn.emit(.peerMessage(.work(peerMessage), to: address.node, loop: address.loop))
     }
 
-    /// Handles a message that a member acknowledged, or that it received and need not acknowledge.
+    /// Handles a member's acknowledgement of a message. If the group does not use acknowledgements, receipt is enough.
     package mutating func acknowledged(_ id: DeliveryID, by session: String, _ topics: inout Topics, _ turn: inout Turn) {
         guard let (key, _) = revoke(id, from: session, &turn) else { return }
         noteProgress(of: key, &turn)
@@ -280,7 +280,7 @@ package struct QueueGroups {
     }
 
     /// Handles a message that did not reach its member. The message goes to another member, and the attempt does not
-    /// count. This member gets no messages for a short time.
+    /// count. The original member is paused briefly.
     package mutating func declined(_ id: DeliveryID, by session: String, _ topics: inout Topics, _ turn: inout Turn) {
         guard let (key, given) = revoke(id, from: session, &turn) else { return }
         var work = given
@@ -341,8 +341,8 @@ package struct QueueGroups {
         }
     }
 
-    /// Plans to resend an acknowledgement that did not reach the node that dispatched the message. Does nothing if that
-    /// node is gone.
+    /// Schedules a retry of an acknowledgement that did not reach the node that dispatched the message. Does nothing if
+    /// that node is gone.
     package mutating func resendAcknowledgement(_ id: DeliveryID, from session: String, _ turn: inout Turn) {
         guard untold.count < settings.groupsUntold, shares.hasSeenLately(id.origin) else { return }
         untold.append((id, session))
@@ -423,9 +423,9 @@ package struct QueueGroups {
 
     // MARK: Nodes that join and leave
 
-    /// Updates which runs of other nodes are alive.
+    /// Updates the origins of the live peers.
     ///
-    /// - Parameter hasOtherNews: whether something else changed too. In that case the runs can be the same as before.
+    /// - Parameter hasOtherNews: whether something else changed too. In that case `runs` may be unchanged.
     package mutating func peersChanged(_ runs: Set<Origin>, hasOtherNews: Bool, _ turn: inout Turn) {
         if let time = shares.update(runs, hasOtherNews: hasOtherNews, at: turn.now.monotonic) { wake(at: time, &turn) }
     }
@@ -437,16 +437,16 @@ package struct QueueGroups {
     package mutating func reachChanged(_ nodes: Set<NodeID>, hasRecovered: Bool, _ turn: inout Turn) {
         unreachable = nodes
         guard hasRecovered else { return }
-        // Messages that waited for members on these nodes can be sent now.
+        // Messages queued for group members on these nodes can be sent now.
         restless.formUnion(dispatchers.keys)
         wake(at: turn.now.monotonic, &turn)
     }
 
-    /// Takes over partitions of nodes that are gone, and releases partitions that other nodes dispatch now, if this is
-    /// due. Also resends acknowledgements that did not arrive.
+    /// If a reassignment is due, takes over partitions of nodes that are gone, and releases partitions that other nodes
+    /// dispatch now. Also resends acknowledgements that did not arrive.
     ///
-    /// - Returns: the runs that count as alive; nil if nothing changed. Members on this loop can still acknowledge
-    ///   messages of these runs.
+    /// - Returns: the origins that count as alive; nil if nothing changed. Group members on this loop can still
+    ///   acknowledge messages from these origins.
     package mutating func takeOver(_ topics: inout Topics, _ turn: inout Turn) -> Set<Origin>? {
         let living = shares.dueAt <= turn.now.monotonic ? rebalance(&topics, &turn) : nil
         for (id, session) in untold {
@@ -466,8 +466,7 @@ package struct QueueGroups {
         guard let returned else { return nil }
         for key in given.keys.sorted() {
             let own = Set(partitions(of: key, topics).filter { shares.includes($0, of: key) })
-            // While a run was back for a short time, this node skipped its messages. So those partitions are read
-            // again.
+            // This node skipped the messages of origins that briefly reappeared, so it rereads their partitions.
             let stale = given[key]!.filter { returned.contains($0.origin) }
             release(key, given[key]!.subtracting(own).union(stale), &turn)
             rewind(key, own.subtracting(given[key]!.subtracting(stale)), &topics)
@@ -483,7 +482,7 @@ package struct QueueGroups {
         return found
     }
 
-    /// Goes back to the group's recorded progress, in partitions that this node dispatches from now on.
+    /// Rewinds to the group's recorded progress in the partitions that this node has just taken over.
     private mutating func rewind(_ key: GroupKey, _ partitions: Set<Partition>, _ topics: inout Topics) {
         guard !partitions.isEmpty, let record = records[key] else { return }
         var offsets = dispatchers[key]!.taken.offsets
@@ -497,7 +496,7 @@ package struct QueueGroups {
         if dispatchers[key]!.isCaughtUp { fallBehind(key, after: 0, &topics) } else { dispatchers[key]!.after = 0 }
     }
 
-    /// Drops the messages of partitions that another node dispatches from now on.
+    /// Drops the messages of partitions that another node has taken over.
     private mutating func release(_ key: GroupKey, _ partitions: Set<Partition>, _ turn: inout Turn) {
         guard !partitions.isEmpty else { return }
         for partition in partitions { dispatchers[key]!.skipped.removeAll(of: partition) }
@@ -558,7 +557,7 @@ package struct QueueGroups {
         }
     }
 
-    /// Goes back to messages before the position where this node started. Messages that it has enqueued since then are
+    /// Rewinds to before the point where this node started dispatching. Messages that it has already enqueued are
     /// skipped.
     private mutating func goBack(
         _ key: GroupKey, _ partitions: Set<Partition>, from before: GroupRecord, _ topics: inout Topics
@@ -630,7 +629,7 @@ package struct QueueGroups {
         }
     }
 
-    /// Schedules all records again, because the disk accepts no writes at the moment.
+    /// Schedules another attempt to write all records, because the disk accepts no writes at the moment.
     package mutating func recordsNotWritten(_ turn: inout Turn) {
         for key in dispatchers.keys where key.acknowledges { noteProgress(of: key, &turn) }
     }

@@ -1,7 +1,7 @@
 import Model
 
 extension Shard {
-    /// Starts the queue groups: reads from the log how far they have come.
+    /// Starts the queue groups: loads their progress from the log.
     package mutating func startQueueGroups(at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }

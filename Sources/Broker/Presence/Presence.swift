@@ -1,9 +1,9 @@
 import Model
 
-/// The members and typing users among the connections of one event loop, and the connections that watch them.
+/// Tracks which of an event loop's connections are present or typing in a topic, and which observe these events.
 ///
 /// A member of a topic is a connection that has subscribed to it with presence. The loop announces its own members, and
-/// hears about them in the same way as about members on other loops. So all loops see the events in the same order.
+/// receives those announcements just like the ones from other loops. So all loops see the events in the same order.
 package struct Presence {
     private let settings: ShardSettings
     /// The topics in which each connection is a member, and its state there.
@@ -12,7 +12,7 @@ package struct Presence {
     package private(set) var announcedCount = 0
     /// The connections that receive presence events of a topic, in the order in which they subscribed.
     private var observers: [TopicName: ConnectionList] = [:]
-    /// The member counts to send for large topics. In these topics, clients get the count instead of single events.
+    /// The member counts to send for large topics. In these topics, clients get the count instead of individual events.
     private var owedCounts: [TopicName: Int] = [:]
     /// The connections that receive typing events, in the order in which they subscribed.
     private var typingObservers = FilterTree<ConnectionList>()
@@ -22,7 +22,7 @@ package struct Presence {
 
     private struct Typist {
         let session: String
-        /// When each topic last received a sign that the user is typing.
+        /// The time of the user's last typing notification in each topic.
         var topics: [TopicName: MonotonicTime] = [:]
     }
 
@@ -32,7 +32,7 @@ package struct Presence {
 
     /// Why a subscription may not have the presence events that it asks for; nil if it may.
     ///
-    /// - Parameter announced: the number of all memberships that this loop has announced, of any kind.
+    /// - Parameter announced: the total number of presence entries, of any kind, that this loop has announced.
     package func refusal(
         of filter: TopicFilter, _ options: Command.PresenceOptions, _ connection: ConnectionID, announced: Int
     ) -> Refusal? {
@@ -131,7 +131,7 @@ package struct Presence {
         for connection in observers { turn.emit(.notify(connection, .presence(event))) }
     }
 
-    /// Sends the number of members in a topic that is too large for single events.
+    /// Sends the member count of a topic that has too many members to report individually.
     package mutating func countIsDue(_ name: TopicName, _ turn: inout Turn) {
         guard let count = owedCounts.removeValue(forKey: name) else { return }
         for connection in observers[name] ?? ConnectionList() {
@@ -169,7 +169,7 @@ package struct Presence {
         turn.emit(.announce([.remove(PresenceKey(.typing, in: name, connection: typist.session))]))
     }
 
-    /// Ends typing if the user has shown no sign of it for ``ShardSettings/typingLimit``.
+    /// Clears the typing indicator if the user has sent no typing notification for ``ShardSettings/typingLimit``.
     package mutating func typingIsDue(_ connection: ConnectionID, _ name: TopicName, _ turn: inout Turn) {
         guard let last = typists[connection]?.topics[name] else { return }
         let end = last + settings.typingLimit
@@ -177,12 +177,12 @@ package struct Presence {
         stopTyping(name, connection, &turn)
     }
 
-    /// Ends all typing in a deleted topic.
+    /// Clears all typing indicators in a deleted topic.
     package mutating func topicEnded(_ name: TopicName, _ turn: inout Turn) {
         for connection in typistsOfTopics[name] ?? ConnectionList() { stopTyping(name, connection, &turn) }
     }
 
-    /// Ends all typing of a closing connection. Its subscriptions are removed separately.
+    /// Clears all typing indicators of a closing connection. Its subscriptions are removed separately.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         guard !typists.isEmpty else { return }
         for name in typists[connection]?.topics.keys.sorted() ?? [] { stopTyping(name, connection, &turn) }

@@ -2,9 +2,9 @@ import JSON
 
 /// The fields found in the messages of a topic. It is used to decide what the names in an SQL query mean.
 package struct FieldCatalog: Sendable {
-    /// The maximum number of fields in a `*`.
+    /// The maximum number of fields that `*` expands to.
     package static let fieldLimit = 500
-    /// The maximum depth at which fields are searched. Deeper values are treated as part of the value above them.
+    /// The maximum depth at which fields are searched. Deeper values are treated as part of their parent.
     private static let depthLimit = 8
     /// The maximum number of paths that are remembered. If there are more, unknown names are accepted too.
     private static let nodeLimit = 4_000
@@ -14,15 +14,14 @@ package struct FieldCatalog: Sendable {
         let steps: [FieldPath.Step]
         let isInArray: Bool
         var members: [String: Int] = [:]
-        /// The members of the object, by their names in lower case.
+        /// The object's members, keyed by lowercase name.
         var folded: [String: [Int]] = [:]
-        /// The numbers of levels in the members' names. A member's own name can contain dots, so it can look like
-        /// several levels.
+        /// How many dot-separated levels the object's keys have. A key that contains dots looks like several levels.
         var levelCounts: Set<Int> = []
-        /// The common node of all elements, if the value was an array.
+        /// The node shared by all elements, if the value was an array.
         var elements: Int?
         var isField = false
-        /// The type of the values, without nulls.
+        /// The type of the values, ignoring nulls.
         var type: ValueType?
         /// Whether there may be more fields below: a value was null or too deep to search.
         var isOpen = false
@@ -42,16 +41,17 @@ package struct FieldCatalog: Sendable {
     /// The result of looking up a name.
     package enum Finding: Equatable, Sendable {
         case field(FieldPath)
-        /// No message has this field yet, but it is possible: its object was always null or empty, or there were no
-        /// messages.
+        /// No message has this field yet, but it could exist: its parent object was always null or empty, or there were
+        /// no messages.
         case possible(FieldPath)
-        /// Several fields that differ only in upper and lower case.
+        /// Several fields that differ only in case.
         case several([String])
         case nothing
     }
 
     private var nodes = [Node(steps: [], isInArray: false)]
-    /// The fields in a `*`: all values except objects with fields of their own, in the order in which they were found.
+    /// The fields that `*` expands to: all values except objects with fields of their own, in the order in which they
+    /// were found.
     package private(set) var fields: [FieldPath] = []
     /// The number of messages that were read.
     package private(set) var count = 0
@@ -137,8 +137,8 @@ package struct FieldCatalog: Sendable {
         let fit: Fit
     }
 
-    /// Looks up a name from an SQL query. An exact match comes first. Otherwise the name matches a field that differs
-    /// only in upper and lower case, if there is exactly one.
+    /// Looks up a name from an SQL query. An exact match takes precedence. Otherwise the name matches a field that
+    /// differs only in case, if there is exactly one.
     package func find(_ name: String) -> Finding { find(FieldPath(reading: name).steps[...]) }
 
     /// Looks up a name that was already split into steps.
@@ -152,7 +152,7 @@ package struct FieldCatalog: Sendable {
             if !paths.contains(path) { paths.append(path) }
         }
         switch best {
-        // `a.b` means the member `b` of `a`, before a member that is itself called `a.b`.
+        // For `a.b`, the key `b` inside `a` takes precedence over a key that is literally named `a.b`.
         case .exact: return .field(paths[0])
         case .otherCase: return paths.count > 1 ? .several(paths.map(\.name)) : .field(paths[0])
         case .open: return .possible(paths[0])
@@ -178,8 +178,8 @@ package struct FieldCatalog: Sendable {
             if let elements = node.elements, let number = Int(key), number >= 0 {
                 match(rest.dropFirst(), at: elements, steps + [.element(number)], fit, into: &candidates)
             }
-            // A member's own name can contain dots. Only combine as many levels as an existing member has, so that long
-            // names do not cost more work.
+            // A key can contain dots. Try only the level counts that existing keys have, so that long names cost no
+            // extra work.
             var key = key
             var end = rest.startIndex + 1
             for count in node.levelCounts.sorted() {

@@ -5,8 +5,8 @@ package struct FieldPath: Hashable, Sendable {
     package enum Step: Hashable, Sendable {
         /// The member with exactly this key.
         case member(String)
-        /// The member with this key, or else one that differs only in upper and lower case. In an array, it is the
-        /// element with this number. This step is used for names that were not found in any message yet.
+        /// The object member with this key, falling back to a case-insensitive match. In an array, the element with
+        /// this index. This step is used for names that were not found in any message yet.
         case likeMember(String)
         /// An element, counted from 0.
         case element(Int)

@@ -13,7 +13,7 @@ package struct Query: Sendable {
     package var sql: String
     /// The values for `?`, `?NNN`, `:name`, `@name` and `$name`.
     package var parameters: QueryParameters
-    /// The client's own limits. The node's limits apply too, so the lower one counts.
+    /// The client's own limits. The node's limits apply too, and the lower value wins.
     package var limits: QueryLimits
     package var columns: Columns
     /// Whether the query continues as new messages arrive. New rows are sent when they appear. Aggregates are sent
@@ -128,7 +128,7 @@ package struct QueryTask: Sendable {
     package let statement: SQLStatement
     /// All topics in the query. The session may read all of them.
     package let topics: [TopicDefinition]
-    /// The principal who runs the query and sees only rows that they may read; nil if they may read all rows.
+    /// The principal whose permissions determine which rows the query sees; nil if all rows are readable.
     package let viewer: Principal?
     /// The user whose query limit applies; empty for an anonymous user.
     package let user: String

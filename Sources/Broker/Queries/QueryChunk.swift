@@ -28,13 +28,13 @@ package struct QueryColumn: Sendable, Equatable {
     package let name: String
     /// The special meaning of the column, for protocols that show it differently.
     package let role: Role
-    /// Field names of earlier message columns. If a row is shown as one object, this column's fields with the same
-    /// names must be renamed.
+    /// Field names of earlier message columns. When a row is shown as one object, any field of this column that clashes
+    /// with them must be renamed.
     package let taken: Set<String>
 
     package enum Role: Sendable {
         case plain
-        /// The message's key, or the message itself, from a `*`.
+        /// The message's key, or the message itself, as selected by `*`.
         case key
         case message
     }

@@ -1,6 +1,6 @@
 import Model
 
-/// The queries of one event loop's clients. Each connection can run a few queries at once. Further queries wait.
+/// The queries of one event loop's clients. Each connection can run a few queries at once. Further queries are queued.
 package struct RunningQueries {
     private let settings: ShardSettings
     private var running: [QueryID: RunningQuery] = [:]
@@ -20,8 +20,8 @@ package struct RunningQueries {
 
     package subscript(id: QueryID) -> RunningQuery? { running[id] }
 
-    /// Adds a query to the waiting queries of its connection. Call ``next(for:)`` afterwards, because it may be able to
-    /// run at once.
+    /// Queues a query for its connection. Call ``next(for:)`` afterwards, because the query may be able to run
+    /// immediately.
     package mutating func enqueue(
         _ query: Query, _ reference: RequestReference, _ connection: ConnectionID
     ) throws(Refusal) {
@@ -108,7 +108,7 @@ package struct RunningQuery {
     package let topics: [TopicDefinition]
     /// Whether the query is paused until the connection has room.
     package fileprivate(set) var isPaused = false
-    /// How many chunks were sent that contain rows.
+    /// The number of chunks with rows sent so far.
     package fileprivate(set) var chunks = 0
 
     package init(connection: ConnectionID, reference: RequestReference, topics: [TopicDefinition]) {

@@ -4,7 +4,7 @@
 /// be interrupted. So the format must be a literal that can be checked here, and must not contain such a precision.
 enum SQLFormats {
     private static let functions: Set<String> = ["PRINTF", "FORMAT"]
-    /// The characters that can stand between `%` and the conversion letter.
+    /// The characters that can appear between `%` and the conversion letter.
     private static let modifiers = Set("-+ #!,0123456789*.l".utf8)
 
     /// - Throws: an error that explains why a format is not allowed.

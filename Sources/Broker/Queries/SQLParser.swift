@@ -3,7 +3,7 @@
 /// It does not check the grammar, because SQLite does that afterwards. So it does not matter if an invalid statement is
 /// parsed incorrectly here.
 struct SQLParser {
-    /// The clause in which a name stands. The meaning of the name depends on it.
+    /// The clause in which a name appears. The clause determines what the name means.
     enum Clause {
         case start, with, select, from, join, using, filter, group, order, limit
     }
@@ -37,7 +37,7 @@ struct SQLParser {
         let needsQuotes: Bool
         /// Whether the name alone is a column of the result.
         var isColumn = false
-        /// Whether the name comes from a `*` that stands for several names, and is not the first of them.
+        /// Whether this is the second or a later name in the expansion of a `*`.
         var followsOther = false
 
         var isShared: Bool { clause == .using }
@@ -144,7 +144,7 @@ struct SQLParser {
         inner.isInner = true
         if let next = token(), ["SELECT", "WITH", "VALUES"].contains(next.keyword) {
             if frame.clause == .from { scopes[frame.scope].hasOtherSources = true }
-            // Subqueries in a `FROM` or a `WITH` cannot use the tables next to them.
+            // Subqueries in a `FROM` or a `WITH` cannot refer to sibling tables.
             let parent: Int? =
                 switch frame.clause {
                 case .with: nil
@@ -266,7 +266,7 @@ struct SQLParser {
         }
     }
 
-    /// Whether the name since `start` is a complete result column, apart from its alias.
+    /// Whether the name that begins at `start` is a complete result column, apart from its alias.
     private func isWholeColumn(from start: Int) -> Bool {
         let before = start > 0 ? tokens[start - 1] : nil
         let isFirst = before.map { $0.isSign(",") || ["SELECT", "ALL", "DISTINCT"].contains($0.keyword) } ?? false
@@ -280,7 +280,7 @@ struct SQLParser {
     private(set) var otherAliases: Set<String> = []
 
     private mutating func nameLast(_ alias: String, at place: Int) {
-        // Only `AS` can stand between a table and its alias.
+        // Only `AS` can appear between a table and its alias.
         if let last = tables.last, last.table.alias == nil, last.table.scope == frame.scope,
             tokens[last.end..<place].allSatisfy({ $0.keyword == "AS" })
         {

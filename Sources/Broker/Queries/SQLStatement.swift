@@ -14,8 +14,8 @@ package struct SQLStatement: Sendable {
 
     /// A field in an expression.
     package struct Reference: Sendable, Hashable {
-        /// The tables that the field can belong to, as indexes in ``tables``. It is the named table, or all tables of
-        /// this `SELECT` and the enclosing ones.
+        /// The tables that the field can belong to, as indexes in ``tables``. For a qualified field, this is the named
+        /// table. Otherwise, it is all tables of this `SELECT` and the enclosing ones.
         package let tables: [Int]
         /// The path of the field. Its levels are separated by dots.
         package let path: String
@@ -46,8 +46,8 @@ package struct SQLStatement: Sendable {
     /// Columns that a `*` can contain and that can also be named explicitly.
     package static let facets: Set<String> = ["_key", "_value"]
 
-    /// The name that ``text(adding:)`` gives to the key or the message if it is selected explicitly next to a `*`. It
-    /// tells the two columns apart in the result.
+    /// The name that ``text(adding:)`` gives to the key or the message if it is selected explicitly in addition to `*`.
+    /// The name distinguishes the two columns in the result.
     package static func named(_ facet: String) -> String { "=" + facet }
 
     /// The maximum length of a statement in bytes.

@@ -51,7 +51,7 @@ struct SQLScanner {
     private var position = 0
     private(set) var tokens: [SQLToken] = []
 
-    /// - Throws: an error if a quotation has no end.
+    /// - Throws: an error if a quote is not closed.
     static func tokens(of text: [UInt8]) throws(SQLError) -> [SQLToken] {
         var scanner = SQLScanner(text: text)
         while try scanner.step() {}
@@ -86,7 +86,7 @@ struct SQLScanner {
         case UInt8(ascii: "?"): run(.parameter) { Self.isDigit($0) }
         case UInt8(ascii: ":"), UInt8(ascii: "@"), UInt8(ascii: "$"): run(.parameter) { Self.isInWord($0) }
         case UInt8(ascii: "."):
-            // After an identifier, a dot leads to a field, even if the field's name starts with a digit.
+            // After an identifier, a dot introduces a field, even if the field's name starts with a digit.
             let followsName = tokens.last.map { $0.kind == .word || $0.kind == .quoted } ?? false
             if let next = byte(1), Self.isDigit(next), !followsName { number() } else { sign(first) }
         case _ where Self.isDigit(first): number()

@@ -2,7 +2,7 @@ import Model
 
 /// The location of a shard in the cluster.
 package struct ShardLocation: Hashable, Sendable {
-    /// The current run of this node.
+    /// This node's current origin.
     package let origin: Origin
     /// The number of the shard's event loop, starting at 0.
     package let loop: Int
@@ -53,7 +53,8 @@ package struct ConnectionAddress: Hashable, Sendable {
         session = event.key.connection
     }
 
-    /// The part of the address that is announced. The session's id and the node's id are sent with it anyway.
+    /// The part of the address that is announced. The session's id and the node's id are sent with every announcement
+    /// anyway.
     package var announcement: [UInt8] {
         var writer = ByteWriter(reservingCapacity: 8)
         writer.varint(UInt64(loop))

@@ -3,20 +3,21 @@ import Model
 /// A connection to which an event loop assigns messages or requests.
 protocol Assignee {
     var address: ConnectionAddress { get }
-    /// The number of its open messages or requests.
+    /// The number of messages or requests that the connection has yet to acknowledge or answer.
     var load: Int { get }
-    /// Whether it gets nothing at the moment.
+    /// Whether assignments to the connection are paused.
     var isResting: Bool { get }
 }
 
-/// The members that share a group's messages or a topic's requests. They can be found by session or by lowest load.
+/// A pool of connections, called members, that share a queue group's messages or a topic's requests. They can be found
+/// by session or by lowest load.
 struct LoadBalancer<Member: Assignee> {
     private var members: [String: Member] = [:]
     private var near = Ranks()
     private var far = Ranks()
-    /// This node. Its members are preferred.
+    /// This node. Members connected to it are preferred.
     private let home: NodeID
-    /// Nodes whose members are not chosen.
+    /// Members connected to these nodes are not chosen.
     private var avoided: Set<NodeID> = []
 
     init(home: NodeID) {
@@ -76,7 +77,7 @@ struct LoadBalancer<Member: Assignee> {
         if !isResting { rank(before.address, load) }
     }
 
-    /// Chooses the member with the lowest load that `accepts` returns true for.
+    /// Chooses the least loaded member for which `accepts` returns true.
     ///
     /// Members on this node are preferred. Among members with equal load, the one that has waited longest is chosen.
     /// Returns nil if there is none, or if the first 100 members are not accepted.

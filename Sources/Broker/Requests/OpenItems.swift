@@ -1,7 +1,7 @@
 import Model
 
-/// Messages or requests that a connection has received and must still answer. The key is the number by which the
-/// connection knows them.
+/// Messages or requests that a connection has received and must still answer. They are keyed by the number that the
+/// client sees.
 struct OpenItems<ID: Hashable> {
     struct Item {
         /// The id that the sender uses.

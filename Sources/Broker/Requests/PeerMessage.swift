@@ -2,7 +2,8 @@ import Model
 
 /// A message from one event loop to another, on the same node or on a peer.
 ///
-/// Peer messages are not stored. Each one is delivered at most once. They arrive in order as long as both processes run.
+/// Peer messages are not stored. Each one is delivered at most once. They arrive in order as long as both processes
+/// run.
 package enum PeerMessage: Sendable {
     /// Sends a request to the connection that should answer it.
     case request(RoutedRequest)
@@ -12,7 +13,7 @@ package enum PeerMessage: Sendable {
     case failed(RequestID, String, from: String)
     /// Reports that the session will not answer the request, or will send no further parts.
     case unanswered(RequestID, Reason, from: String)
-    /// Cancels a request, because nobody waits for the answer any more.
+    /// Cancels a request, because nobody is waiting for the answer any more.
     case withdrawn(RequestID, from: ConnectionID, session: String)
     /// Sends a message to one member of a queue group.
     case work(GroupDelivery)
@@ -29,10 +30,10 @@ package enum PeerMessage: Sendable {
     /// Reports who is connected to an event loop.
     case users(UserList)
 
-    /// When the peer message is returned to its sender because the receiver's node cannot be reached.
+    /// In which cases the peer message is returned to its sender if the destination node is unreachable.
     package var returnPolicy: ReturnPolicy {
         switch self {
-        // The receiver may already have the peer message and act on it. It must not be sent to a second receiver.
+        // The receiver may already be processing a request that was sent, so it must not go to a second receiver.
         case .request: .unsent
         case .work(let work): work.key.acknowledges ? .unconfirmed : .unsent
         case .reply, .failed, .unanswered, .withdrawn, .deliveryAcknowledged, .deliveryDeclined, .ackTimedOut, .trace, .traced,
@@ -41,25 +42,25 @@ package enum PeerMessage: Sendable {
         }
     }
 
-    /// The first version of the wire format in which nodes can read the peer message.
+    /// The minimum wire format version that a node needs to decode the peer message.
     package var needs: UInt8 {
         if case .users = self { WireVersions.users } else { WireVersions.peerMessages }
     }
 
     /// Why a request is not answered.
     package enum Reason: UInt8, Sendable {
-        /// The connection is closed or no longer responds. It did not receive the request.
+        /// The connection is closed or is no longer a responder. It did not receive the request.
         case absent = 0
         /// The connection has too many requests. It did not receive this one.
         case busy = 1
-        /// The connection received the request, and then closed or stopped responding.
+        /// The connection received the request, and then closed or stopped being a responder.
         case gone = 2
     }
 }
 
 /// Identifies a pending request. The requester's event loop assigns the number.
 package struct RequestID: Hashable, Sendable {
-    /// The run of the node that waits for the answer.
+    /// The origin of the requester's node.
     package let origin: Origin
     package let loop: Int
     package let number: UInt64
@@ -101,7 +102,7 @@ package struct RoutedRequest: Sendable, Equatable {
 // MARK: Encoding
 
 extension PeerMessage {
-    /// The encoding for an event loop of a peer: the kind as one byte, then the fields.
+    /// The wire encoding: the kind as one byte, then the fields.
     package var encoded: [UInt8] {
         var writer = ByteWriter(reservingCapacity: 256)
         switch self {

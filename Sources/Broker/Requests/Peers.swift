@@ -2,13 +2,13 @@ import Model
 
 /// What an event loop knows about the other nodes.
 package struct Peers {
-    /// The runs of nodes that are alive.
+    /// The origins of the live nodes.
     package private(set) var runs: Set<Origin> = []
     /// Living nodes that cannot be reached. Their clients get no requests or group messages.
     private(set) var unreachable = UnreachableNodes()
     /// Ended runs from which no more messages are expected.
     package private(set) var ended = EndedRuns()
-    /// Since when nodes have been down or unreachable. Nodes that this node has never reached are missing.
+    /// When each node went down or became unreachable. Omits nodes that this node has never reached.
     private(set) var lostSince: [NodeID: WallTime] = [:]
 
     package init() {}

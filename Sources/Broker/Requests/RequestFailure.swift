@@ -22,7 +22,7 @@ package enum RequestFailure: Equatable, Sendable {
     case nodeBusy
     /// The replies are too large in total.
     case answerTooLong(Int)
-    /// The requester does not read the replies.
+    /// The requester is not reading the replies.
     case unread
 
     /// The error code that clients see.

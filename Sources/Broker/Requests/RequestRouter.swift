@@ -4,7 +4,7 @@ import Model
 ///
 /// Each request goes to one of the topic's responders. The responders' nodes announce them to all other nodes.
 ///
-/// The requester's event loop chooses the responder, watches the timeout and ends the request. So the client always
+/// The requester's event loop chooses the responder, enforces the timeout and ends the request. So the client always
 /// gets a final reply, whatever happens to the responder.
 ///
 /// A responder answers with a number that is only valid on its own connection.
@@ -23,14 +23,14 @@ package struct RequestRouter {
     package private(set) var announcedCount = 0
 
     private struct Client {
-        /// The topics whose requests this client answers. The value says whether the subscription is active, so that it
-        /// can receive requests.
+        /// The topics whose requests this client answers. The value says whether the subscription is active, so that
+        /// the client can receive requests.
         var registrations: [TopicName: Bool] = [:]
         /// The numbers of the client's own pending requests.
         var asked: Set<UInt64> = []
-        /// The requests that the client must still answer, by the numbers that it uses for them.
+        /// The requests that the client must still answer, keyed by the number that the client sees.
         var open = OpenItems<RequestID>()
-        /// The size of the replies that were sent to the client since its connection last had room.
+        /// The size of the replies that were sent to the client since its connection last drained.
         var unreadBytes = 0
 
         var isEmpty: Bool { registrations.isEmpty && asked.isEmpty && open.isEmpty }
@@ -78,7 +78,7 @@ package struct RequestRouter {
 
     /// Sends a request to the best responder that has not declined it.
     ///
-    /// Responders on this node are preferred. Among several, the one with the fewest requests from this loop is chosen.
+    /// Responders on this node are preferred, then those with the fewest pending requests from this loop.
     private mutating func assign(
         _ number: UInt64, avoiding peers: Peers, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
@@ -140,8 +140,8 @@ package struct RequestRouter {
         fail(id.number, .responderFailed(request.topic, reason), &sessions, &turn)
     }
 
-    /// Handles a responder that will not answer a request, or will not complete the answer. If it did not receive the
-    /// request, another responder gets it.
+    /// Handles a responder that will not answer a request, or will not complete the answer. If the request was never
+    /// delivered, it goes to another responder.
     package mutating func unanswered(
         _ id: RequestID, _ reason: PeerMessage.Reason, from session: String, avoiding peers: Peers,
         _ sessions: inout Sessions, _ turn: inout Turn
@@ -160,7 +160,7 @@ package struct RequestRouter {
         _ peerMessage: RoutedRequest, avoiding peers: Peers, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
         guard let node = requests[peerMessage.id.number]?.responder?.node else { return }
-        // If the node is reachable, the request was dropped because too much is waiting to be sent there.
+        // If the node is reachable, the request was dropped because the send queue for that node is full.
         let reason: PeerMessage.Reason = peers.reaches(node) ? .busy : .absent
         unanswered(peerMessage.id, reason, from: peerMessage.session, avoiding: peers, &sessions, &turn)
     }
@@ -178,7 +178,7 @@ package struct RequestRouter {
         }
     }
 
-    /// Updates the responders of a topic after one joined, changed or left, on any node.
+    /// Updates the responders of a topic after a responder joined, changed or left, on any node.
     package mutating func responderChanged(_ event: PresenceEvent, _ sessions: inout Sessions, _ turn: inout Turn) {
         let (topic, session) = (event.key.place.topic, event.key.connection)
         switch event.what {
@@ -242,7 +242,7 @@ package struct RequestRouter {
         responders[topic]?.edit(session) { $0.requests.remove(number) }
     }
 
-    /// Changes the data of a connection, and removes it if nothing is left.
+    /// Updates a connection's state, and removes the state if it is then empty.
     private mutating func edit(_ connection: ConnectionID, _ change: (inout Client) -> Void) {
         guard clients[connection] != nil else { return }
         change(&clients[connection]!)
@@ -268,9 +268,10 @@ package struct RequestRouter {
 
     // MARK: Answering
 
-    /// Why a connection may not respond in another topic; nil if it may, or if it already does.
+    /// Why a connection may not become a responder for one more topic; nil if it may, or if it already responds to this
+    /// topic.
     ///
-    /// - Parameter announced: the number of all memberships that this loop has announced, of any kind.
+    /// - Parameter announced: the total number of presence entries, of any kind, that this loop has announced.
     package func registrationRefusal(_ name: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
         if clients[connection]?.registrations[name] != nil { return nil }
         let limit = settings.presencesPerConnection
@@ -384,7 +385,7 @@ package struct RequestRouter {
         }
     }
 
-    /// Removes a request whose time for an answer is over.
+    /// Removes a request that the responder did not answer in time.
     package mutating func openExpired(_ number: UInt64, of connection: ConnectionID) {
         edit(connection) { $0.open.remove(number) }
     }
@@ -419,7 +420,7 @@ private struct PendingRequest {
     var responder: ConnectionAddress?
     /// The sessions that declined the request.
     var tried: Set<String> = []
-    /// Whether any of them declined because it was busy.
+    /// Whether any responder declined because it was busy.
     var hasMetBusy = false
     var replies = 0
     var replyBytes = 0

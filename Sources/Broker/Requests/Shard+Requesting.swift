@@ -46,8 +46,8 @@ extension Shard {
         }
     }
 
-    /// Fails the requests that an unreachable node has not answered, if the node has been unreachable for the maximum
-    /// time.
+    /// Fails the requests that an unreachable node has not answered, if the node has been unreachable for
+    /// ``ShardSettings/cutOffLimit``.
     mutating func endCutOffRequests(at node: NodeID, _ turn: inout Turn) {
         guard peers.unreachable.contains(node, for: settings.cutOffLimit, at: turn.now.monotonic) else { return }
         requests.cutOff(node, &sessions, &turn)
@@ -80,8 +80,8 @@ extension Shard {
         }
     }
 
-    /// Called when a message to another event loop could not be delivered. Whatever waits for its effect must not wait
-    /// any longer.
+    /// Called when a message to another event loop could not be delivered. Unblocks any operation that depends on the
+    /// message.
     package mutating func lost(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }

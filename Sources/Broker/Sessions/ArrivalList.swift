@@ -1,14 +1,14 @@
 /// A list of unique elements in the order in which they were added. Adding, removing and finding an element take
 /// constant time.
 struct ArrivalList<Element: Hashable>: Sequence {
-    /// Lists up to this length are searched from the start and have no index.
+    /// Lists up to this length are searched linearly and have no index.
     private static var indexedFrom: Int { 16 }
 
-    /// Removed elements leave nil.
+    /// A removed element leaves a nil entry.
     private var places: [Element?] = []
     /// The position of each element; empty while the list is short.
     private var index: [Element: Int] = [:]
-    /// All places before this one are empty.
+    /// All entries before this index are nil.
     private var start = 0
     private(set) var count = 0
 
@@ -50,7 +50,7 @@ struct ArrivalList<Element: Hashable>: Sequence {
         index.isEmpty ? places.firstIndex(of: element) : index[element]
     }
 
-    /// Removes the empty places and rebuilds the index. This happens rarely enough that adding and removing stay cheap.
+    /// Removes the nil entries and rebuilds the index. This happens rarely enough that adding and removing stay cheap.
     private mutating func compact() {
         places.removeAll { $0 == nil }
         start = 0

@@ -2,15 +2,16 @@ import Model
 
 /// The rate limit of one connection.
 ///
-/// If a connection exceeds its rate, it is *held*: the node stops reading from its socket until the rate is met again.
-/// The client's send buffers fill up, so the client slows down. Requests that were already read are still executed.
+/// If a connection exceeds its rate, it is *held*: the node stops reading from its socket until it is back within the
+/// limit. The client's send buffers fill up, so the client slows down. Requests that were already read are still
+/// executed.
 ///
-/// Holds with less than ``calm`` between them form one *excess*. The client gets one error for it, and is disconnected
-/// if it lasts too long.
+/// Holds less than ``calm`` apart count as one *excess*. The client gets one error per excess, and is disconnected if
+/// an excess lasts too long.
 struct RequestPace {
     /// An excess ends when the connection was not held for this long.
     static let calm: Duration = .milliseconds(250)
-    /// The minimum length of a hold. It prevents a timer for each request at high rates.
+    /// The minimum length of a hold. This avoids setting a timer for each request at high rates.
     static let shortestHold: Duration = .milliseconds(10)
 
     let perSecond: Int
@@ -40,7 +41,7 @@ struct RequestPace {
         return .hold(until: max(bucket.debtEnds, now + Self.shortestHold), beginsExcess: isNew)
     }
 
-    /// Ends a hold. If more requests came in the meantime, the hold continues and the new end is returned.
+    /// Ends a hold. If more requests came in the meantime, the hold continues and the new end time is returned.
     mutating func release(at now: MonotonicTime) -> MonotonicTime? {
         guard bucket.debtEnds <= now else { return bucket.debtEnds }
         isHeld = false

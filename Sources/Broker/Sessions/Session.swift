@@ -18,7 +18,7 @@ package struct Session {
     var pendingCursorEntries = 0
     /// The subscriptions that are being set up, by filter.
     var tasks: [TopicFilter: Set<SubscribeTask.ID>] = [:]
-    /// The conditions of the session's filters. Those of a branch are counted at its root connection.
+    /// The conditions of the session's filters. A branch's conditions count towards the limit of its root connection.
     var selectors = SelectorStore()
     /// The connection to which a branch belongs; nil if this is not a branch.
     let root: ConnectionID?
@@ -27,9 +27,9 @@ package struct Session {
     var isCongested = false
     /// Whether the client has not logged in yet. Until then it can do nothing else.
     var isUnauthenticated = false
-    /// The number of requests that wait for a reply.
+    /// The number of requests awaiting a reply.
     private(set) var pendingCount = 0
-    /// The session's reads from the log, running and waiting.
+    /// The session's reads from the log, running and queued.
     var reads = SessionReads<ReadJob>()
 
     package init(
@@ -65,7 +65,7 @@ package struct Session {
         var pendingCursors: [TopicName: Cursor] = [:]
     }
 
-    /// A read that waits for its turn.
+    /// A queued read.
     enum ReadJob {
         case resolve(SubscribeTask.ID, TopicName, generation: UInt32, ReadStart)
         case follow(TopicIndex)

@@ -13,7 +13,7 @@ package struct Sessions {
     private var storage: [Session?] = []
     /// The sessions of each user who is logged in.
     private var ofUsers: [String: SmallDictionary<ConnectionID, Void>] = [:]
-    /// Increases when the first session of a user starts, and when the last one ends.
+    /// Increases when a user's first session starts or last session ends.
     private(set) var usersVersion: UInt64 = 0
     /// Sessions that ended recently.
     private(set) var ended = EndedSessions()
@@ -65,12 +65,12 @@ package struct Sessions {
         storage[Int(session.rawValue)] = nil
     }
 
-    /// Records that a request of the connection no longer waits for a reply.
+    /// Records that one of the connection's pending requests has been answered.
     package mutating func completeDeferredReply(of connection: ConnectionID) {
         if let session = index(of: connection) { self[session].completeDeferredReply() }
     }
 
-    /// The session that counts the selectors of this session. All branches of a connection are counted together.
+    /// The session whose limit this session's selectors count towards. All branches of a connection share one limit.
     package func root(of session: SessionIndex) -> SessionIndex {
         self[session].root.flatMap { index(of: $0) } ?? session
     }
@@ -84,7 +84,7 @@ package struct Sessions {
         noteUser(of: session)
     }
 
-    /// The names of users who are connected, as many as fit in a ``UserList``, and the number of all.
+    /// The names of users who are connected, as many as fit in a ``UserList``, and their total count.
     var users: (names: [String], count: Int) {
         var (names, size): ([String], Int) = ([], 0)
         for name in ofUsers.keys.prefix(UserList.limit) {

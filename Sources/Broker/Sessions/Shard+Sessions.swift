@@ -25,9 +25,9 @@ extension Shard {
     }
 
     /// Opens an additional session on a connection, called a branch. It has the connection's principal, but its own
-    /// positions in the topics.
+    /// cursors in the topics.
     ///
-    /// A branch has no rate limit and no token expiry. They apply to the main session of the connection.
+    /// A branch has no rate limit or token expiry of its own. Both are enforced on the connection's main session.
     package mutating func open(_ branch: ConnectionID, branching connection: ConnectionID) {
         guard let parent = sessions.index(of: connection).map({ sessions[$0] }) else {
             preconditionFailure("a branch is opened while its connection is")
@@ -111,7 +111,7 @@ extension Shard {
             if principal.user != before { presence.userChanged(sessions[sessionIndex].participant, &turn) }
             scheduleExpiry(sessionIndex, &turn)
             turn.answer(.authenticated(principal), connection, reference)
-            // Most clients only renew their token. Their permissions do not change, so no topic must be checked.
+            // Most clients only renew their token. Their permissions do not change, so no topic needs to be rechecked.
             if !mayDoTheSame { checkAccess(sessionIndex, &turn) }
         }
     }
@@ -161,8 +161,8 @@ extension Shard {
         return access.refusal(of: .consume, on: state.name, readDefinition(of: state), for: session.principal)
     }
 
-    /// Returns the reason why the session may not answer a topic's requests. In a system topic (`$…`), operators'
-    /// programs answer, so the session must be permitted to manage the topic.
+    /// Returns the reason why the session may not answer a topic's requests. Requests to a system topic (`$…`) are
+    /// answered by operator tools, so the session must be permitted to manage the topic.
     func answerRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
         guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic], state.name.isSystem else {
             return consumeRefusal(sessionIndex, topic)
@@ -184,7 +184,7 @@ extension Shard {
 
     /// Stops following a topic if the session no longer has the permission.
     mutating func checkFeedAccess(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        // The topic may have been deleted since the check began, and another topic may have its index.
+        // The topic may have been deleted since the check began, and another topic may have reused its index.
         guard sessions[ifOpen: sessionIndex]?.feeds[topic] != nil, let refusal = followRefusal(sessionIndex, topic) else { return }
         endFeed(sessionIndex, topic, telling: refusal, &turn)
     }

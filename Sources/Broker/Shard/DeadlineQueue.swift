@@ -36,8 +36,8 @@ struct DeadlineQueue<Element: Hashable> {
 
     /// Removes and returns all elements that are due, earliest first.
     ///
-    /// If the caller schedules elements while it processes the result, only the next call returns them, even if they
-    /// are already due. So the caller's loop always ends.
+    /// Elements scheduled while the caller processes the result are left for the next call, even if they are already
+    /// due. This guarantees that the caller's loop ends.
     mutating func takeDue(at now: MonotonicTime) -> [Element] {
         var due: [Element] = []
         while let first = heap.first, first.time <= now {

@@ -7,17 +7,17 @@ import Model
 struct Expiries {
     static let grain: Duration = .milliseconds(10)
 
-    /// The items that expire at each rounded time. An empty set remains until its time has come, because its deadline
-    /// is still scheduled.
+    /// The items that expire at each rounded time. An empty set remains until that time, because its deadline is still
+    /// scheduled.
     private var places: [MonotonicTime: Set<Item>] = [:]
 
     /// Something that can time out.
     enum Item: Hashable {
         /// A request of one of this loop's clients, by its number.
         case request(UInt64)
-        /// A request that a responder has to answer, by the connection and the number that it replies with.
+        /// A request that a responder has to answer, identified by connection and reply number.
         case openRequest(ConnectionID, UInt64)
-        /// A message that a group member has to acknowledge, by the connection and the number that it acknowledges.
+        /// A message that a group member has to acknowledge, identified by connection and acknowledgement number.
         case openDelivery(ConnectionID, UInt64)
         /// A message that this loop has sent to a member of a queue group, by its number.
         case flight(UInt64)
@@ -33,7 +33,7 @@ struct Expiries {
 
     mutating func remove(_ item: Item, at time: MonotonicTime) { places[Self.rounded(time)]?.remove(item) }
 
-    /// Removes and returns the items of a time that ``insert(_:at:)`` returned, ordered by number.
+    /// Removes and returns the items that expire at `time`, ordered by number. `time` must come from ``insert(_:at:)``.
     mutating func removeExpired(at time: MonotonicTime) -> [Item] {
         (places.removeValue(forKey: time) ?? []).sorted { $0.order < $1.order }
     }

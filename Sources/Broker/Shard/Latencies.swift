@@ -46,7 +46,7 @@ package struct Latencies: Equatable, Sendable {
     private var histograms = [LatencyHistogram](repeating: LatencyHistogram(), count: Latency.allCases.count)
     private var pending: [Pending] = []
 
-    /// Limit of `pending`. Above the limit, a message is counted with the latest entry of the same kind.
+    /// The maximum size of `pending`. Above the limit, a message is counted with the latest entry of the same kind.
     package static let pendingLimit = 1_024
 
     private struct Pending: Equatable {

@@ -1,21 +1,21 @@
 import DequeModule
 import Model
 
-/// Replies that wait until a record is on this node's disk (`stored`), or on the disks of a majority of the replicas
-/// (`replicated`).
+/// Replies that are deferred until a record is on this node's disk (`stored`), or on the disks of a majority of the
+/// replicas (`replicated`).
 package struct PendingAcknowledgements {
     private let limit: Duration
     private var stored: Level
     private var replicated = Level(through: 0)
     private var isDeadlineScheduled = false
 
-    /// A waiting reply.
+    /// A deferred reply.
     package struct Entry {
         let sequence: UInt64
         package let connection: ConnectionID
         package let reference: RequestReference
         let content: Content
-        /// When the reply started to wait.
+        /// When the reply was deferred.
         let begin: MonotonicTime
         let deadline: MonotonicTime
     }
@@ -34,15 +34,15 @@ package struct PendingAcknowledgements {
         self.limit = limit
     }
 
-    /// Whether a reply waits for this node's disk.
+    /// Whether any reply is waiting for a sync to this node's disk.
     package var awaitsStorage: Bool { !stored.isEmpty }
 
-    /// Whether a reply waits for the disks of a majority of the replicas.
+    /// Whether any reply is waiting for a majority of the replicas to sync.
     package var awaitsReplicas: Bool { !replicated.isEmpty }
 
-    /// Makes a reply wait for its acknowledgement level.
+    /// Defers a reply until its acknowledgement level is reached.
     ///
-    /// - Returns: the entry if the level has been reached already. It does not wait then.
+    /// - Returns: the entry if the level has been reached already. In that case it is not queued.
     package mutating func append(
         _ content: Content, _ level: Acknowledgement, of sequence: UInt64, _ connection: ConnectionID,
         _ reference: RequestReference, _ turn: inout Turn
@@ -59,13 +59,13 @@ package struct PendingAcknowledgements {
 
     /// Called when everything up to this local sequence number is on this node's disk.
     ///
-    /// - Returns: the replies that waited for it.
+    /// - Returns: the replies that can now be sent.
     package mutating func stored(through sequence: UInt64) -> [Entry] { stored.advance(to: sequence) }
 
     /// Called when all of this node's own records up to this local sequence number are on the disks of a majority of
     /// the replicas.
     ///
-    /// - Returns: the replies that waited for it.
+    /// - Returns: the replies that can now be sent.
     package mutating func replicated(through sequence: UInt64) -> [Entry] { replicated.advance(to: sequence) }
 
     /// Removes and returns the replies whose timeout has expired.
@@ -83,7 +83,7 @@ package struct PendingAcknowledgements {
         turn.schedule(.acknowledgements, at: earliest)
     }
 
-    /// How far one acknowledgement level has been reached, and the replies that still wait for it.
+    /// The progress of one acknowledgement level, and the replies pending at that level.
     private struct Level {
         private(set) var through: UInt64
         private var entries = Deque<Entry>()
@@ -95,7 +95,7 @@ package struct PendingAcknowledgements {
         var isEmpty: Bool { entries.isEmpty }
 
         /// Inserts a reply in the order of sequence numbers. The reply to a duplicate has the number of the original
-        /// message, so it can belong before others.
+        /// message, so it can sort before replies that are already queued.
         mutating func append(_ entry: Entry) {
             var index = entries.count
             while index > 0, entries[index - 1].sequence > entry.sequence { index -= 1 }

@@ -106,7 +106,7 @@ extension Shard {
     }
 
     /// Skips a message that a subscriber must not see. Schedules a cursor notice, so that the client learns its new
-    /// position in time.
+    /// cursor promptly.
     mutating func skip(
         _ partition: Partition, _ offset: UInt64, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
@@ -117,7 +117,7 @@ extension Shard {
         turn.schedule(.cursorNotice(connection, topic), at: turn.now.monotonic + settings.cursorNoticeDelay)
     }
 
-    /// Tells a subscriber its new position after messages that it was not shown.
+    /// Sends a subscriber its new cursor after messages were skipped for it.
     mutating func sendCursorNotice(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let unseen = sessions[sessionIndex].feeds[topic]?.unseen, !unseen.offsets.isEmpty,
             let name = topics[ifKnown: topic]?.name
@@ -126,7 +126,7 @@ extension Shard {
         turn.emit(.notify(sessions[sessionIndex].connection, .cursor(name, unseen)))
     }
 
-    /// Called when a subscriber has waited for a cursor notice for the maximum time.
+    /// Called when a subscriber's cursor notice cannot be delayed any longer.
     mutating func noticeIsDue(
         _ connection: ConnectionID, _ topic: TopicIndex, _ turn: inout Turn
     ) {
@@ -186,7 +186,7 @@ extension Shard {
         topics[topic].definition.durability == .memory ? .overrun : .lost
     }
 
-    /// Tells the subscribers on the topic's list their new position after silent messages.
+    /// Sends the new cursor to the topic's list of live receivers after silent messages.
     mutating func sendListCursor(_ topic: TopicIndex, _ turn: inout Turn) {
         guard !topics[topic].silent.offsets.isEmpty else { return }
         let silent = topics[topic].silent

@@ -5,7 +5,7 @@ import Model
 struct PublishBatch {
     var drafts: [Draft] = []
     var entries: [Entry] = []
-    /// Tables with publishes that wait for a row to be read. The reads start after the batch is sequenced.
+    /// Tables with publishes that are blocked on a row lookup. The reads start after the batch is sequenced.
     var removals: Set<TopicName> = []
 
     struct Entry {
@@ -90,7 +90,7 @@ extension Shard {
             turn.refuse(refusal, entry.connection, entry.reference)
         case .success(let receipt):
             counters[.published] += 1
-            // The connection may have closed while its publish waited.
+            // The connection may have closed while its publish was queued.
             guard sessions.index(of: entry.connection) != nil else { return }
             // A user who has sent a message has stopped typing.
             presence.stopTyping(entry.topic, entry.connection, &turn)

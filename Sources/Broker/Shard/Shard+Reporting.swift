@@ -1,7 +1,7 @@
 import Model
 
-// The status of the node and the cluster. A client requests it once, or follows it. For all followers together, a loop
-// collects the status once per second.
+// The status of the node and the cluster. A client requests it once, or follows it. Each loop collects the status once
+// per second and shares it among its followers.
 extension Shard {
     mutating func askForReport(
         _ command: Command, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
@@ -35,7 +35,7 @@ extension Shard {
             let followers = figures.reported(&turn)
             guard case .success(let report) = result else { return }
             for connection in followers {
-                // Old figures are useless, so a slow connection misses some.
+                // Stale metrics are useless, so a congested connection skips this report.
                 guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else { continue }
                 turn.emit(.notify(connection, .figures(report)))
             }
@@ -44,7 +44,7 @@ extension Shard {
         }
     }
 
-    /// Stops sending figures to a session that may no longer see them.
+    /// Stops sending metrics to a session that may no longer see them.
     mutating func checkFigures(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
         guard figures.contains(connection),

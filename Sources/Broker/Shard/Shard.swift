@@ -8,14 +8,14 @@ import Model
 ///
 /// A subscriber receives the messages of a topic in one of three ways. If it wants every message, it is on the topic's
 /// list of live receivers. If it has filters, the shard checks each message for it. If it has fallen behind, it reads
-/// from the log until it has caught up. It receives every message once in each case.
+/// from the log until it has caught up. In all three cases, it receives each message once.
 ///
-/// The properties that the owner reads after every input have mutating getters. For a normal getter, the compiler copies
-/// the whole shard out of its owner, which takes about 5,000 instructions.
+/// The properties that the owner reads after every input have mutating getters. For a normal getter, the compiler
+/// copies the whole shard out of its owner, which takes about 5,000 instructions.
 package struct Shard {
     let settings: ShardSettings
     let place: ShardLocation
-    /// Sequences what this loop's clients publish, and has the loop's mailbox.
+    /// Sequences what this loop's clients publish, and holds the loop's mailbox.
     let ledger: any Ledger
     private(set) var access: AccessPolicy
     var sessions = Sessions()
@@ -25,7 +25,7 @@ package struct Shard {
     var tasks = SubscribeTasks()
     /// Jobs that affect many topics.
     var topicWork: TopicWork
-    /// Publishes to tables that wait until the rows that they delete have been read.
+    /// For each table, the publishes that are queued while rows are read before deletion.
     var removals: [TopicName: RowDeletionQueue] = [:]
     var queries: RunningQueries
     private var acknowledgements: PendingAcknowledgements
@@ -36,11 +36,11 @@ package struct Shard {
     var groups: QueueGroups
     var memberships: GroupMemberships
     private(set) var peers = Peers()
-    /// The traces of operators.
+    /// The traces that operators have started.
     var tracing = Tracing()
-    /// The deadlines and reads that the shard waits for. During a turn, the ``Turn`` has them and this is empty.
+    /// The shard's pending deadlines and reads. During a turn, they move into the ``Turn`` and this property is empty.
     private var agenda: Agenda
-    /// The time of the latest input that had a time.
+    /// The most recent time passed in with an input.
     private var time = Now(monotonic: .zero, wall: WallTime(milliseconds: 0))
 
     /// What the shard has done so far.
@@ -76,26 +76,26 @@ package struct Shard {
         case excessLimit(ConnectionID)
         case firstMessage(ConnectionID)
         case typing(ConnectionID, TopicName)
-        /// A session continues with its lists of topics.
+        /// A session resumes listing topics.
         case listing(ConnectionID)
         case presenceCount(TopicName)
         case figures
         /// Some timeouts in ``Expiries`` expire.
         case expiry(MonotonicTime)
-        /// A node has been unreachable for so long that the requests that it has must fail.
+        /// A node has been unreachable for so long that the requests routed to it must fail.
         case cutOff(NodeID)
         case groups
         case topicWork
-        /// Trace orders must be repeated, and missing messages reported.
+        /// Trace orders must be renewed, and missing messages reported.
         case traces
-        /// A trace order expires because it was not repeated.
+        /// A trace order expires because it was not renewed.
         case traceOrders
-        /// Clients must be asked whether they have read traced messages, or have not answered in time.
+        /// It is time to ask clients whether they have read traced messages, or such a check has timed out.
         case receipts
     }
 
     /// - Parameters:
-    ///   - place: the node and the event loop of the shard. The default is for a shard without others.
+    ///   - place: the node and the event loop of the shard. The default suits a standalone shard.
     ///   - topics: the topics that exist at the start.
     ///   - heads: the last offsets of each topic at or before `deliveredThrough`.
     ///   - deliveredThrough: the last local sequence number before the loop's mailbox begins. Everything up to it is on
@@ -126,7 +126,7 @@ package struct Shard {
         for definition in topics { self.topics.insert(definition, heads: heads[definition.name] ?? Cursor()) }
     }
 
-    /// Returns the reason why a principal may not perform an action on a name that does not belong to a topic.
+    /// Returns the reason why a principal may not perform an action on a name for which no topic exists.
     package func refusal(of action: AccessAction, on name: TopicName, to principal: Principal) -> Refusal? {
         access.refusal(of: action, on: name, nil, for: principal)
     }
@@ -146,8 +146,7 @@ package struct Shard {
     /// How many connections are open.
     package var sessionCount: Int { sessions.count }
 
-    /// Returns the number after which an event loop starts to count. It is random, so that each loop uses different
-    /// numbers.
+    /// Returns the initial value of an event loop's counter. It is random, so that each loop uses different numbers.
     ///
     /// Clients use these numbers to answer requests and to acknowledge messages. A client that has moved to another
     /// node may still send an old number. That number must not match anything on the new node.
@@ -171,7 +170,7 @@ package struct Shard {
         counters[.subscriptionsRefused] += turn.refusals.ofSubscriptions
     }
 
-    /// Applies new roles. Sessions that may no longer read a topic stop following it and are told.
+    /// Applies new roles. Sessions that may no longer read a topic stop following it and are notified.
     package mutating func setAccess(_ policy: AccessPolicy, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
@@ -195,15 +194,15 @@ package struct Shard {
 
     // MARK: Time and durability
 
-    /// How many requests of a connection wait for an answer.
+    /// The number of pending requests on a connection.
     package func pendingCount(of connection: ConnectionID) -> Int {
         sessions.index(of: connection).map { sessions[$0].pendingCount } ?? 0
     }
 
-    /// Whether a reply waits for this node's disk.
+    /// Whether any reply is waiting for a sync to this node's disk.
     package var awaitsStorage: Bool { mutating get { acknowledgements.awaitsStorage } }
 
-    /// Whether a reply or an announcement waits for the disks of a majority of the replicas.
+    /// Whether any reply or announcement is waiting for a majority of the replicas to sync.
     package var awaitsReplicas: Bool { mutating get { acknowledgements.awaitsReplicas } }
 
     /// Called when everything up to this local sequence number is on this node's disk.

@@ -41,7 +41,7 @@ package enum ShardEffect: Sendable {
     case fanOut(ListID, Sequenced)
     /// Reports a gap in the live stream to all receivers on a list.
     indirect case fanOutGap(ListID, TopicName, Gap)
-    /// Tells all receivers on a list their new position after messages that nobody must see.
+    /// Sends the new cursor to all receivers on a list after messages that are hidden from everyone.
     indirect case fanOutCursor(ListID, TopicName, Cursor)
     /// Verifies a token outside the event loop. The answer is `verified`.
     indirect case verify(ConnectionID, RequestReference, token: String)
@@ -58,8 +58,8 @@ package enum ShardEffect: Sendable {
     case cancelQuery(QueryID)
     /// Collects the status of the node and the cluster. The answer is `reported`.
     case report(ReadID)
-    /// Tells the other nodes for which topics this loop needs messages, and for which it no longer does. The answer is
-    /// `interestConfirmed`, after every reachable member has confirmed.
+    /// Tells the other nodes which topics to start or stop forwarding to this loop. The answer is `interestConfirmed`,
+    /// after every reachable member has confirmed.
     indirect case interest(InterestID, added: [TopicFilter], removed: [TopicFilter])
     /// Announces who has joined, left, changed their state, or started or stopped typing on this loop. All loops of all
     /// nodes, including this one, are told with `presenceChanged`.
@@ -69,25 +69,25 @@ package enum ShardEffect: Sendable {
     /// Sends a message to an event loop of any node, including this one. `receive` is called there. If the message
     /// cannot be delivered, `lost` is called here.
     indirect case peerMessage(PeerMessage, to: NodeID, loop: Int)
-    /// Lists who is present in a topic. If there are more than `limit`, only counts them. The answer is
+    /// Lists who is present in a topic. If there are more than `limit` members, only counts them. The answer is
     /// `presenceListed`.
     indirect case presence(ReadID, TopicName, limit: Int)
     /// Stops reading the connection's socket, because the connection has exceeded its request rate.
     case hold(ConnectionID)
     /// Resumes reading the connection's socket.
     case release(ConnectionID)
-    /// Records in `$audit` what the user of a connection has done, or was refused.
+    /// Records in `$audit` an action that the connection's user performed or was denied.
     indirect case record(AuditedAction, by: String, ConnectionID)
-    /// Sends a ping with this number after everything else. The answer is `pingAnswered`, when the client answers. Event
-    /// streams have no pings.
+    /// Sends a ping with this number after all queued output. The answer is `pingAnswered`, when the client answers.
+    /// Event streams have no pings.
     case ping(ConnectionID, UInt64)
-    /// Measures how much output waits for the client. The answer is `outputMeasured`.
+    /// Measures how much output is queued for the client. The answer is `outputMeasured`.
     case measureOutput(ConnectionID)
     /// Closes a connection with a WebSocket close code and a reason.
     case close(ConnectionID, code: UInt16, reason: String)
 }
 
-/// Identifies a read that a shard waits for.
+/// Identifies one of a shard's pending reads.
 package struct ReadID: Hashable, Sendable {
     package let rawValue: UInt64
 
@@ -96,7 +96,7 @@ package struct ReadID: Hashable, Sendable {
     }
 }
 
-/// Identifies an announcement that a shard waits for.
+/// Identifies one of a shard's unconfirmed announcements.
 package struct InterestID: Hashable, Sendable {
     package let rawValue: UInt64
 

@@ -9,8 +9,8 @@ package struct ShardSettings: Sendable {
     /// The approximate maximum size of the filters of all subscriptions of a connection, in bytes; default 4 MiB. The
     /// filters are checked for every message.
     package var selectorBytesPerConnection = 4_194_304
-    /// How many start positions the wildcards of a connection can list in `since` for topics that this loop may not
-    /// know; default 100,000. This is twice as many as fit into one message.
+    /// The maximum number of `since` cursor entries that a connection's wildcard subscriptions can hold for topics that
+    /// this loop might not know yet; default 100,000. This is twice as many as fit into one message.
     package var pendingCursorEntriesPerConnection = 100_000
     /// The maximum number of pending requests per connection; default 10,000.
     package var pendingRequestsPerConnection = 10_000
@@ -22,7 +22,7 @@ package struct ShardSettings: Sendable {
     package var topicsPerTurn = 256
     /// The maximum number of messages in a page for a subscriber that is catching up; default 256.
     package var pageMessages = 256
-    /// The approximate maximum size of the payloads in such a page, in bytes; default 256 KiB.
+    /// The approximate maximum size of the payloads in a catch-up page, in bytes; default 256 KiB.
     package var pageBytes = 262_144
     /// How many recent messages of a topic are kept in memory while a subscriber is catching up; default 256. They are
     /// needed because the log is behind the live stream.
@@ -31,7 +31,7 @@ package struct ShardSettings: Sendable {
     package var recentBytes = 262_144
     /// The maximum number of messages in a reply to a history request; default 1,000.
     package var historyMessages = 1_000
-    /// The approximate maximum size of the payloads in such a reply, in bytes; default 1 MiB.
+    /// The approximate maximum size of the payloads in a history reply, in bytes; default 1 MiB.
     package var historyBytes = 1_048_576
     /// The maximum number of concurrent queries per connection; default 4. Further queries are queued.
     package var queriesPerConnection = 4
@@ -42,8 +42,7 @@ package struct ShardSettings: Sendable {
     package var waitingQueryBytesPerConnection = 1 << 20
     /// The maximum number of topics in a reply to a list request; default 10,000.
     package var listedTopics = 10_000
-    /// How many topic names the list requests of a connection check before other connections have their turn; default
-    /// 10,000.
+    /// How many topic names a connection's list requests check before yielding to other connections; default 10,000.
     package var namesPerTurn = 10_000
     /// The maximum payload of a message, in bytes; default 1 MiB.
     package var messageBytes = 1 << 20
@@ -54,21 +53,21 @@ package struct ShardSettings: Sendable {
     /// How long a subscription to a memory topic waits for the other nodes to confirm that they forward its messages;
     /// default 2 s.
     package var interestLimit: Duration = .seconds(2)
-    /// How long a client can remain without a new cursor while it is not shown any messages; default 8 s. Clients are
-    /// promised 10 s.
+    /// The maximum delay before a client is sent its new cursor when all messages are skipped for it; default 8 s.
+    /// Clients are promised 10 s.
     package var cursorNoticeDelay: Duration = .seconds(8)
-    /// How long before the end of its token a client is warned; default 30 s.
+    /// How far in advance a client is warned that its token will expire; default 30 s.
     package var expiryWarning: Duration = .seconds(30)
-    /// The maximum number of members of a topic about whom a client is told individually; default 200. If there are
-    /// more, the client is told only how many.
+    /// The maximum number of members in a topic for which presence is reported individually; default 200. Above this
+    /// limit, clients get only the count.
     package var listedMembers = 200
-    /// How often a client is told the number of members of such a large topic; default once per second.
+    /// How often clients get the member count of a topic that exceeds ``listedMembers``; default once per second.
     package var presenceCountDelay: Duration = .seconds(1)
-    /// The maximum number of members, responders and group members that a loop announces; default 20,000.
+    /// The maximum number of presence members, responders and group members that a loop announces; default 20,000.
     package var presences = 20_000
-    /// The maximum number of topics in which a connection is a member; default 1,000.
+    /// The maximum number of topics in which a connection can be present; default 1,000.
     package var presencesPerConnection = 1_000
-    /// The maximum size of a member's `state`, in bytes of JSON; default 1 KiB.
+    /// The maximum size of a presence member's `state`, in bytes of JSON; default 1 KiB.
     package var presenceStateBytes = 1_024
     /// How long a user counts as typing after the last typing notification; default 8 s. Clients are promised 10 s.
     package var typingLimit: Duration = .seconds(8)
@@ -78,7 +77,7 @@ package struct ShardSettings: Sendable {
     package var requestsPerConnection = 100
     /// The maximum number of requests to responders that all connections of a loop can have in flight; default 10,000.
     package var requests = 10_000
-    /// The maximum size of these requests together, in bytes; default 64 MiB.
+    /// The maximum total size of a loop's in-flight requests, in bytes; default 64 MiB.
     package var requestBytes = 64 << 20
     /// The maximum number of requests that a responder has received and not answered; default 1,000. The same limit
     /// applies to unacknowledged group messages of a connection.
@@ -93,30 +92,31 @@ package struct ShardSettings: Sendable {
     /// The maximum number of messages that a queue group keeps in memory until a member is free; default 256. Further
     /// messages remain in the log.
     package var groupWaiting = 256
-    /// The maximum size of these messages, in bytes; default 1 MiB.
+    /// The maximum total size of the messages that a queue group keeps in memory, in bytes; default 1 MiB.
     package var groupWaitingBytes = 1 << 20
     /// The maximum number of unacknowledged messages per member of a queue group; default 64.
     package var groupWindow = 64
-    /// The maximum size of these messages, in bytes; default 1 MiB. A single message can be larger.
+    /// The maximum total size of a member's unacknowledged messages, in bytes; default 1 MiB. A single message can be
+    /// larger.
     package var groupWindowBytes = 1 << 20
-    /// How often a message is delivered before it becomes a dead letter; default 5.
+    /// How many times a message is delivered before it becomes a dead letter; default 5.
     package var groupAttempts = 5
-    /// How long a group member receives no messages after it has declined one; default 200 ms.
+    /// How long a group member is paused after it declines a message; default 200 ms.
     package var groupPause: Duration = .milliseconds(200)
     /// How long the progress of a group can remain unrecorded; default 1 s. After a crash, unrecorded messages are
     /// delivered again.
     package var groupRecordDelay: Duration = .seconds(1)
-    /// How long a group waits before it repeats a failed read or write; default 1 s.
+    /// How long a group waits before it retries a failed read or write; default 1 s.
     package var groupRetry: Duration = .seconds(1)
     /// How long the nodes wait after a node has started or stopped before they redistribute the work for queue groups;
     /// default 1 s.
     package var takeoverDelay: Duration = .seconds(1)
-    /// How long further starts and stops can delay this; default 5 s.
+    /// How long further node starts and stops can postpone the redistribution; default 5 s.
     package var takeoverTimeout: Duration = .seconds(5)
-    /// The same delay after the start of this node, which must find the others first; default 5 s.
+    /// The takeover delay at startup, when this node must first discover its peers; default 5 s.
     package var firstTakeover: Duration = .seconds(5)
-    /// After how many records of other groups in `$groups` the record of a group is written again, so that the topic's
-    /// retention does not drop it; default 10,000.
+    /// A group's record is rewritten after this many other records in `$groups`, so that retention does not drop it;
+    /// default 10,000.
     package var groupRefresh: UInt64 = 10_000
     /// How long a group without members is remembered; default 14 days.
     package var groupMemory: Duration = .seconds(14 * 86_400)
@@ -126,8 +126,7 @@ package struct ShardSettings: Sendable {
     /// The maximum number of acknowledging groups that a node knows; default 1,000. One user can have at most half of
     /// them.
     package var groups = 1_000
-    /// The maximum number of acknowledgements that could not be delivered to other nodes and are sent again; default
-    /// 10,000.
+    /// The maximum number of undelivered acknowledgements that are kept for resending to other nodes; default 10,000.
     package var groupsUntold = 10_000
     /// The maximum number of acknowledging groups per topic; default 100. A user who may not manage the topic can have
     /// at most half of them.
@@ -137,10 +136,10 @@ package struct ShardSettings: Sendable {
     package var defaultPermission = PermissionMask.standard
     /// The retention of topics that are created without one; default unlimited.
     package var defaultRetention = Retention.unlimited
-    /// The maximum number of requests per second and connection; default nil, no limit. A connection above the limit is
-    /// read more slowly.
+    /// The maximum number of requests per second on each connection; default nil, no limit. A connection above the
+    /// limit is throttled.
     package var requestsPerSecond: Int?
-    /// How many requests a connection can send at once; default nil, as many as in one second.
+    /// How many requests a connection can send in a burst; default nil, which allows one second's worth.
     package var requestBurst: Int?
     /// How long a connection can exceed its request rate before it is closed with 1008; default 10 s.
     package var excessLimit: Duration = .seconds(10)

@@ -6,13 +6,13 @@ package struct Turn {
     package let now: Now
     /// The effects, in the order in which they must be carried out.
     package private(set) var effects: [ShardEffect] = []
-    /// How many requests were refused, and how many of them because of the limit of subscriptions.
+    /// The number of refused requests: in total, and because of the subscription limit.
     private(set) var refusals: (all: UInt64, ofSubscriptions: UInt64) = (0, 0)
     private var agenda = Agenda()
 
     package init(at now: Now) { self.now = now }
 
-    /// Moves the shard's agenda and the effects of earlier inputs into the turn at its start, and out of it at its end.
+    /// Moves the shard's agenda and the accumulated effects into the turn when it starts, and back when it ends.
     /// Nothing is copied.
     mutating func exchange(_ agenda: inout Agenda, _ effects: inout [ShardEffect]) {
         swap(&self.agenda, &agenda)
@@ -72,11 +72,11 @@ package struct Turn {
         return id
     }
 
-    /// What the answer to a read is used for; nil if the read was answered before.
+    /// What the answer to a read is used for; nil if the read has already been answered.
     mutating func takePurpose(of id: ReadID) -> Shard.ReadPurpose? { agenda.reads.removeValue(forKey: id) }
 }
 
-/// What a shard waits for between its turns: deadlines, and answers to its reads.
+/// A shard's pending deadlines and reads, kept between turns.
 struct Agenda {
     fileprivate var deadlines = DeadlineQueue<Shard.Deadline>()
     fileprivate var expiries = Expiries()

@@ -1,7 +1,7 @@
 import Model
 
-/// The topics that other nodes forward to one event loop, and the subscriptions that wait until the nodes have
-/// confirmed this.
+/// The topics that other nodes forward to one event loop, and the subscriptions that are waiting for those nodes to
+/// confirm the forwarding.
 package struct Interests {
     private let limit: Duration
     private var interests: [TopicFilter: Interest] = [:]
@@ -19,7 +19,7 @@ package struct Interests {
     private struct Announcement {
         /// nil if the announcement is not about a filter. See ``announce(for:_:)``.
         let filter: TopicFilter?
-        /// The subscriptions that wait for it, oldest first.
+        /// The subscriptions waiting for this announcement, oldest first.
         var waiting: [SubscribeTask.ID] = []
     }
 
@@ -42,7 +42,8 @@ package struct Interests {
         return id
     }
 
-    /// Unregisters a subscription. After the last one, the other nodes are told to stop forwarding.
+    /// Unregisters a subscription. When the filter has no subscriptions left, the other nodes are told to stop
+    /// forwarding.
     package mutating func release(_ filter: TopicFilter, _ turn: inout Turn) {
         guard let interest = interests[filter] else { return }
         guard interest.count == 1 else { return interests[filter]!.count -= 1 }
@@ -80,7 +81,7 @@ package struct Interests {
 
     /// Called when the other nodes have confirmed an announcement, or when the timeout has expired.
     ///
-    /// - Returns: the subscriptions that waited for it.
+    /// - Returns: the subscriptions that were waiting for the announcement.
     package mutating func confirmed(_ id: InterestID, _ turn: inout Turn) -> [SubscribeTask.ID] {
         turn.cancel(.interest(id))
         guard let announcement = announcements.removeValue(forKey: id) else { return [] }
@@ -90,7 +91,7 @@ package struct Interests {
 
     /// Called when an announcement has failed.
     ///
-    /// - Returns: the subscriptions that waited for it.
+    /// - Returns: the subscriptions that were waiting for the announcement.
     package mutating func failed(_ id: InterestID) -> [SubscribeTask.ID] {
         announcements.removeValue(forKey: id)?.waiting ?? []
     }

@@ -35,8 +35,8 @@ struct Selector: Hashable {
         hash = hasher.finalize()
     }
 
-    /// - Throws: a refusal if a value is not valid JSON, if two conditions name the event, or if the conditions have
-    ///   more than `limit` bytes.
+    /// - Throws: a refusal if a value is not valid JSON, if two conditions name the event, or if the conditions exceed
+    ///   `limit` bytes.
     init(_ conditions: [Command.Condition], limit: Int) throws(Refusal) {
         let size = conditions.reduce(0) { $0 + $1.size }
         guard size <= limit else {
@@ -88,7 +88,7 @@ struct Selector: Hashable {
 }
 
 extension Command.Condition {
-    /// The size of its text in bytes.
+    /// The size of the condition's text in bytes.
     fileprivate var size: Int {
         switch self {
         case .event(let name): name.utf8.count

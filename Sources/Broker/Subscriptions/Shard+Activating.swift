@@ -43,7 +43,7 @@ extension Shard {
         let definition = topics[topic].definition
         guard let start = task.start(of: definition) else { return nil }
         if let page = task.resolvedPage(of: definition) { return page }
-        // The topic was created while the log searched for the start positions in the others.
+        // The topic was created while the log searched for the start positions in the other topics.
         guard case .cursor(let cursor) = start, definition.kind == .stream else { return TopicPage() }
         return TopicPage(cursor: cursor)
     }
@@ -151,7 +151,7 @@ extension Shard {
     /// Makes a session follow a topic that matches one of its wildcards.
     ///
     /// A new topic is read from its beginning, or from the position that the client named in `since`. If the session
-    /// was only now permitted to read the topic, it starts with new messages.
+    /// has only just gained permission to read the topic, it starts with new messages.
     ///
     /// - Parameter isNew: whether the topic was created just now.
     mutating func joinByWildcard(
@@ -188,7 +188,7 @@ extension Shard {
 }
 
 extension TopicPage {
-    /// The start position, just before its gaps. When a gap is reported, the client moves past it.
+    /// The cursor just before any gaps at the start position. The client advances past each gap as it is reported.
     var cursorBeforeGaps: Cursor {
         var place = cursor
         for gap in gaps { place.rewind(gap.partition, before: gap.from) }

@@ -1,18 +1,18 @@
 import Model
 
-// Each run of a node is a separate partition, so cursors grow with every restart. To shorten them, one entry can stand
-// for all ended runs of a node up to a certain run. This is possible when no node will receive more messages of these
-// runs.
+// Each run (epoch) of a node is a separate partition, so cursors grow with every restart. To shorten them, one entry
+// can stand for all ended runs of a node up to a certain run. This is possible when no node will receive more messages
+// of these runs.
 extension Shard {
-    /// Returns a cursor in the form in which it is sent to the client. For each node whose ended runs the client has
-    /// read completely, it has an additional entry that covers the entries of these runs.
+    /// Returns a cursor in the form in which it is sent to the client. If the client has read all messages from a
+    /// node's ended runs, the cursor gets a summary entry that covers those runs.
     ///
-    /// Some clients support this and drop the covered entries. Their cursors show this when they resume. All other
-    /// clients still need the covered entries, because they compare cursors entry by entry.
+    /// Clients that understand summary entries drop the covered entries, which is visible in the cursor that they
+    /// resume with. All other clients still need the covered entries, because they compare cursors entry by entry.
     func summary(of place: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
         var place = place
         let state = topics[topic]
-        // In a memory topic, the members may have received different messages.
+        // In a memory topic, different nodes may have received different messages.
         if state.definition.durability == .disk, topics.deliveredThrough >= peers.ended.through {
             complete(&place, state)
         }

@@ -65,7 +65,8 @@ extension Shard {
     /// Joins the live stream.
     ///
     /// A session that wants every message joins the topic's list of receivers. For all other sessions, the shard checks
-    /// each message. It also does this if some messages are restricted, or if the client is ahead of this loop.
+    /// each message. The shard also checks each message if some messages are restricted, or if the client is ahead of
+    /// this loop.
     mutating func goLive(
         _ sessionIndex: SessionIndex, _ topic: TopicIndex, seen: Cursor, after: UInt64, _ turn: inout Turn
     ) {

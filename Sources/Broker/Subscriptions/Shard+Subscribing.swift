@@ -173,7 +173,8 @@ extension Shard {
                 + "take at most \(limit): unsubscribe from something first")
     }
 
-    /// Returns the reason why a connection cannot list more start positions in topics that this loop may not know.
+    /// Returns the reason why a connection cannot store more start cursors for topics that this loop might not know
+    /// yet.
     private func cursorsRefusal(_ since: Command.Since?, _ sessionIndex: SessionIndex) -> Refusal? {
         let places: [TopicName: Cursor]
         switch since {
@@ -244,8 +245,8 @@ extension Shard {
         }
     }
 
-    /// Announces a responder or a group member to all nodes before its subscription is live. Everything that is sent
-    /// after the reply can then reach it.
+    /// Announces a responder or a group member to all nodes before its subscription is live. Any request or message
+    /// sent after the subscribe reply can then reach the subscriber.
     private mutating func announce(
         _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
@@ -276,8 +277,8 @@ extension Shard {
                 + "is \(state.heads[partition]): subscribe without it, or from the beginning")
     }
 
-    /// Learns offsets that no loop will deliver. A memory topic reached them before its messages were forwarded to this
-    /// node.
+    /// Advances the heads past offsets that no loop will deliver. They were published to a memory topic before
+    /// forwarding to this node began.
     private mutating func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
         let generation = topics[topic].definition.generation
         for (partition, offset) in heads.offsets where partition.generation == generation {
@@ -304,7 +305,7 @@ extension Shard {
         runOrEnqueue(.activate(id), sessionIndex, &turn)
     }
 
-    /// Returns the topic with a name, if it exists and the session may read it.
+    /// Returns the named topic, if it exists and the session may read it.
     func readable(_ name: TopicName, _ sessionIndex: SessionIndex) -> TopicIndex? {
         guard let topic = topics.index(of: name), readRefusal(sessionIndex, topic) == nil else { return nil }
         return topic
@@ -317,8 +318,8 @@ extension Shard {
         return subscriptions.wildcards(matching: topic).map(\.filter).filter { own.contains($0) }
     }
 
-    /// Returns the filters for the messages of a topic that a session receives. nil means all messages, an empty array
-    /// means none.
+    /// Returns the selectors that decide which of a topic's messages a session receives. nil means all messages, an
+    /// empty array means none.
     func selectors(_ sessionIndex: SessionIndex, _ topic: TopicName) -> [Selector]? {
         var selectors: [Selector] = []
         for filter in [TopicFilter(topic)] + wildcards(sessionIndex, matching: topic) {

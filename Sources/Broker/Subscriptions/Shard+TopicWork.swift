@@ -4,8 +4,8 @@ import Model
 // the rest. The event loop serves its sockets in between. See ``TopicWork``.
 
 extension Shard {
-    /// Runs a job of a session at once. Queues it if earlier jobs of the session wait, or if this turn has processed
-    /// enough topics.
+    /// Runs a session's job immediately, or queues it if the session has earlier jobs pending or this turn's topic
+    /// budget is spent.
     mutating func runOrEnqueue(
         _ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
@@ -19,7 +19,7 @@ extension Shard {
         scheduleTopicWork(&turn)
     }
 
-    /// Like ``spread(_:_:_:)``, for checking the permissions of a session.
+    /// Like ``runOrEnqueue(_:_:_:)``, for checking the permissions of a session.
     mutating func enqueueAccessCheck(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
         let followed = sessions[sessionIndex].feeds.keys.sorted()[...]
@@ -42,7 +42,7 @@ extension Shard {
         if topicWork.needsTurn() { turn.schedule(.topicWork, at: turn.now.monotonic + TopicWork.pause) }
     }
 
-    /// Whether a job affects only topics that the client has named one by one. Such a job need not wait for another
+    /// Whether a job affects only topics that the client has named explicitly. Such a job need not wait for another
     /// turn.
     private func isForNamedTopics(_ job: TopicWork.Job) -> Bool {
         switch job {
@@ -215,8 +215,8 @@ extension Shard {
 
     // MARK: Unsubscribing
 
-    /// Stops following the topics that only ended wildcard subscriptions matched. Sends the reply when all topics are
-    /// checked.
+    /// Stops following the topics that were matched only by wildcard subscriptions that have ended. Sends the reply
+    /// when all topics are checked.
     private mutating func leave(
         _ leaving: TopicWork.Leaving, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {

@@ -30,7 +30,7 @@ package struct SubscribeTask {
     let holdsInterest: Bool
     /// Whether a majority of the nodes knows the queue group.
     var isGroupRecorded = false
-    /// Whether the connection was announced as a responder or group member, or is neither.
+    /// Whether the connection has been announced as a responder or group member. Also true if it needs no announcement.
     var isAnnounced: Bool
     /// The announcement that must be confirmed first; nil if there is none.
     var interest: InterestID?

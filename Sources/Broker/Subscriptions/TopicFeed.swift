@@ -15,8 +15,8 @@ struct TopicFeed {
     enum Stage {
         /// From the live stream, through the topic's list of receivers.
         case listed
-        /// From the live stream, with a check of each message. Messages in `seen`, or up to the local sequence number
-        /// `after`, were already delivered.
+        /// From the live stream, with each message checked individually. Messages in `seen`, or up to the local
+        /// sequence number `after`, were already delivered.
         case selective(seen: Cursor, after: UInt64)
         /// From the log.
         indirect case reading(Reading)

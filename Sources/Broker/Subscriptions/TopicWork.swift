@@ -22,8 +22,8 @@ struct TopicWork {
         case checkAccess(AccessCheck)
     }
 
-    /// The rest of an unsubscribe request whose subscriptions have ended: the session may have to stop following some
-    /// topics.
+    /// The work that remains after an unsubscribe request has removed its subscriptions: the session may have to stop
+    /// following some topics.
     struct Leaving {
         let filters: [TopicFilter]
         let reference: RequestReference
@@ -38,9 +38,9 @@ struct TopicWork {
         case among(ArraySlice<TopicIndex>, FilterTree<Void>)
     }
 
-    /// The rest of a check of what a session may read.
+    /// The remaining work of rechecking a session's read permissions.
     struct AccessCheck {
-        /// The topics that the session followed when the check began, without those that are checked already.
+        /// The topics that the session followed when the check began, excluding those already checked.
         var followed: ArraySlice<TopicIndex>
         /// Whether the session must also start to follow topics that match its wildcards and that it may read now.
         var offersTopics = true
@@ -53,7 +53,7 @@ struct TopicWork {
     private let topicsPerTurn: Int
     /// Whether the next turn is scheduled.
     private var isScheduled = false
-    /// The waiting jobs of each session. A running job is not in here, but its session is.
+    /// The queued jobs of each session. A running job is removed from the queue, but its session keeps its entry.
     private var jobs: [ConnectionID: Deque<Job>] = [:]
     private var turns = Deque<ConnectionID>()
 
@@ -83,7 +83,7 @@ struct TopicWork {
     /// Counts processed topics.
     mutating func spend(_ count: Int) { left -= count }
 
-    /// Queues a job after the others of its session.
+    /// Adds a job to the end of its session's queue.
     mutating func append(_ job: Job, of connection: ConnectionID) {
         if jobs[connection] == nil { turns.append(connection) }
         jobs[connection, default: Deque()].append(job)
@@ -91,9 +91,9 @@ struct TopicWork {
 
     /// Queues a check of what a session may read.
     ///
-    /// First, before the other jobs, the session stops following topics that it may no longer read. Otherwise, a client
-    /// could delay this with many requests. Last, after the other jobs, the session follows topics that match its
-    /// wildcards and that it may read now.
+    /// The check has two parts. Before its other jobs, the session stops following topics that it may no longer read,
+    /// so a client cannot delay the revocation by sending many requests. After its other jobs, the session follows
+    /// newly readable topics that match its wildcards.
     mutating func appendAccessCheck(of followed: ArraySlice<TopicIndex>, by connection: ConnectionID) {
         if jobs[connection] == nil { turns.append(connection) }
         // The new check replaces one that is still waiting, so that checks do not accumulate.

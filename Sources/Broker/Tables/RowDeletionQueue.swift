@@ -1,7 +1,7 @@
 import Model
 
-/// A queue of publishes to one table. The first one deletes a row. The row must be read first, because subscribers are
-/// told its last value.
+/// A queue of publishes to one table. The publish at the front deletes a row. The row must be read first, because
+/// subscribers are told its last value.
 ///
 /// Later publishes to the table wait too, so that they are sequenced in the order of their arrival.
 struct RowDeletionQueue {
@@ -13,12 +13,12 @@ struct RowDeletionQueue {
 
     private enum State: Equatable {
         case ready
-        /// Its row has not been read yet.
+        /// The row to be deleted has not been read yet.
         case unread
         case reading(ReadID)
     }
 
-    /// The maximum number of waiting publishes, and of their payload bytes.
+    /// The maximum number of queued publishes, and their maximum total payload size in bytes.
     private static let limit = (count: 1_024, bytes: 8 << 20)
     /// Rows are read only for this many publishes at the front of the queue.
     private static let readLimit = 64
@@ -39,8 +39,8 @@ struct RowDeletionQueue {
         byteCount += draft.payload.count
     }
 
-    /// The rows that can be read now: no earlier publish in the queue changes them. Returns the publishes' positions
-    /// and the rows' keys.
+    /// The rows that can be read now: no earlier publish in the queue changes them. Returns the publishes' queue
+    /// indexes and the rows' keys.
     var readable: [(place: Int, key: String)] {
         var keys: Set<String> = []
         return items.prefix(Self.readLimit).enumerated().compactMap { place, item in
@@ -49,7 +49,7 @@ struct RowDeletionQueue {
         }
     }
 
-    /// Marks the row of the publish at a position as being read.
+    /// Records that a read has started for the row of the publish at this queue index.
     mutating func isRead(at place: Int, by id: ReadID) { items[place].state = .reading(id) }
 
     /// Stores the result of a read; nil if the row does not exist.

@@ -17,8 +17,8 @@ extension Shard {
         }
     }
 
-    /// Refuses the publishes that wait for rows of a deleted table. If the table is created again, it is a different
-    /// table and may have other permissions.
+    /// Refuses the publishes queued for a deleted table. If the table is created again, it is a different table and may
+    /// have other permissions.
     mutating func endRemovals(of name: TopicName, _ turn: inout Turn) {
         for entry in removals.removeValue(forKey: name)?.entries ?? [] {
             sessions.completeDeferredReply(of: entry.connection)
@@ -26,8 +26,8 @@ extension Shard {
         }
     }
 
-    /// Sequences the publishes that waited for a row. If the row was not found or could not be read, it is deleted
-    /// without its old value.
+    /// Sequences the publishes that were blocked on a row lookup. If the row was not found or could not be read, it is
+    /// deleted without its old value.
     mutating func removalRead(
         _ id: ReadID, _ result: Result<TopicPage, Refusal>, of name: TopicName, _ turn: inout Turn
     ) {
@@ -37,7 +37,7 @@ extension Shard {
         removals[name]?.found(found.flatMap { FormerRow($0.record) }, by: id)
         var batch = PublishBatch()
         for (draft, entry) in removals[name]?.takeReady() ?? [] {
-            // A publish that waits for durability remains pending until then.
+            // A publish that requires durability stays pending until its record is durable.
             if !entry.acknowledgement.waits { sessions.completeDeferredReply(of: entry.connection) }
             batch.drafts.append(draft)
             batch.entries.append(entry)

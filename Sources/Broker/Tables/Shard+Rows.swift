@@ -33,7 +33,7 @@ extension Shard {
         return (item.replacedReaders ?? row.former).include(principal) ? .ended : .hidden
     }
 
-    /// Whether a session created the schedule of a report, or may read every topic of the schedule.
+    /// Whether the session's user created the report's schedule, or may read all of that schedule's topics.
     private func isReportReadable(_ message: Message, _ sessionIndex: SessionIndex) -> Bool {
         let principal = sessions[sessionIndex].principal
         if access.isAdmin(principal) { return true }

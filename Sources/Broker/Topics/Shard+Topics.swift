@@ -58,7 +58,8 @@ extension Shard {
         let action = AuditedAction(.deleteTopic, on: name.text)
         guard authorize(action, name, reference, sessionIndex, &turn) != nil else { return }
         let result = ledger.destroyTopic(name)
-        // Its dead letters are deleted too. Otherwise, the next owner of a topic with this name could read them.
+        // The topic's dead letters are deleted too. Otherwise, the next owner of a topic with this name could read
+        // them.
         if case .success = result, let letters = name.deadLetters { _ = ledger.destroyTopic(letters) }
         finishWrite(action, result, reference, sessionIndex, &turn) {
             .topicDestroyed($0.name)
@@ -96,8 +97,8 @@ extension Shard {
         startReads(sessionIndex, &turn)
     }
 
-    /// Continues a list of topics. Returns false if the session has checked so many names that other sessions must have
-    /// their turn.
+    /// Resumes listing topics. Returns false if the session has reached its limit of names per turn and must yield to
+    /// other sessions.
     mutating func continueListing(with listing: inout TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
         let (list, connection) = (listing.list, sessions[sessionIndex].connection)
         let limit = settings.namesPerTurn - sessions[sessionIndex].reads.namesChecked
@@ -190,7 +191,7 @@ extension Shard {
     }
 
     /// Queues a read for a request. At most ``ShardSettings/catchUpsPerConnection`` reads of a connection run at once,
-    /// so that a client that requests much or reads slowly does not fill the memory with answers.
+    /// so that a client that sends many requests or reads slowly does not fill the memory with answers.
     mutating func answer(
         _ reference: RequestReference, by read: TopicRead, for purpose: ReadPurpose, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
@@ -283,7 +284,8 @@ extension Shard {
             awaitDurability(
                 .stored, write.sequence, .reply(reply(write.definition)), connection, reference, &turn)
         }
-        // Also after a failure: its cause may be a record that this loop has not delivered yet.
+        // Deliver the mailbox even after a failure, which may have been caused by a record that this loop has not
+        // delivered yet.
         deliver(ledger.drainMailbox(), &turn)
     }
 }

@@ -24,8 +24,8 @@ extension Shard {
     }
 
     /// Applies new settings, or the definition of an earlier creation, which takes precedence. Sessions that may no
-    /// longer read the topic stop following it. Sessions with a matching wildcard that may read it now start to follow
-    /// it.
+    /// longer read the topic stop following it. Sessions that have gained read access start following it if they have a
+    /// matching wildcard.
     private mutating func change(
         to definition: TopicDefinition, _ turn: inout Turn
     ) {
@@ -54,7 +54,7 @@ extension Shard {
         for sessionIndex in topics[topic].followerSessions { checkFeedAccess(sessionIndex, topic, &turn) }
     }
 
-    /// Removes a deleted topic. All sessions stop following it. Clients that subscribed to its name are told.
+    /// Removes a deleted topic. All sessions stop following it. Clients that subscribed to it by name are notified.
     private mutating func end(_ name: TopicName, _ turn: inout Turn) {
         guard let topic = topics.index(of: name) else { return }
         topics[topic].silent = Cursor()

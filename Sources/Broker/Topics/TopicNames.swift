@@ -61,8 +61,8 @@ struct TopicNames {
         var portion = Portion()
         let parent = filter?.literalParent
         if let parent, last == nil {
-            // "a/#" also matches "a". This name is checked separately, because others can be between "a" and "a/b",
-            // such as "a-b".
+            // "a/#" also matches "a". This name is checked separately, because other names can sort between "a" and
+            // "a/b", such as "a-b".
             forEach(from: parent.text) { name in
                 if name == parent, filter?.matches(name) == true { portion.names.append(name) }
                 return false

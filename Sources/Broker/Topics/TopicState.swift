@@ -16,10 +16,10 @@ struct TopicState {
     private var followers: Set<SessionIndex> = []
     /// The most recent messages. They are kept only while someone reads from the log.
     var recent = CatchUpBuffer()
-    /// The offsets of silent messages about which the receivers on the list have not been told.
+    /// The offsets of silent messages that have not yet been reported to the receivers in `list`.
     var silent = Cursor()
-    /// Whether some messages must not be shown to everyone who may read the topic. This is true for tables with rows
-    /// that have restricted readers, and for reports about schedules.
+    /// Whether some messages are visible to only some of the topic's readers. This is true for tables with rows that
+    /// have restricted readers, and for reports about schedules.
     var isRestricted: Bool
     /// Whether this is the topic in which queue groups record their progress.
     let holdsGroups: Bool
@@ -28,10 +28,10 @@ struct TopicState {
 
     var followerCount: Int { followers.count }
 
-    /// The sessions that follow it, in order.
+    /// The sessions that follow the topic, in order.
     var followerSessions: [SessionIndex] { followers.sorted() }
 
-    /// Returns at most `limit` of these sessions.
+    /// Returns at most `limit` of the sessions that follow the topic.
     func followers(upTo limit: Int) -> [SessionIndex] { followers.prefix(limit).sorted() }
 
     mutating func addFollower(_ session: SessionIndex) { followers.insert(session) }

@@ -82,7 +82,7 @@ package struct Topics {
 
     // MARK: Receivers
 
-    /// Counts a new live receiver that gets every message.
+    /// Registers a live receiver that gets every message.
     ///
     /// - Returns: the topic's list of these receivers.
     package mutating func addToList(of topic: TopicIndex) -> ListID {
@@ -94,7 +94,7 @@ package struct Topics {
         return list
     }
 
-    /// Counts a live receiver that no longer gets every message.
+    /// Unregisters a live receiver that no longer gets every message.
     ///
     /// - Returns: the list, and whether it is now empty. An empty list can be reused for another topic.
     package mutating func removeFromList(of topic: TopicIndex) -> (list: ListID, isDropped: Bool) {
@@ -106,7 +106,7 @@ package struct Topics {
         return (list, true)
     }
 
-    /// Counts a new reader of the log. The most recent messages are kept while there is a reader.
+    /// Registers a reader of the log. The most recent messages are kept while there is a reader.
     package mutating func addReader(of topic: TopicIndex) { self[topic].recent.addReader(after: deliveredThrough) }
 
     package mutating func removeReader(of topic: TopicIndex) { self[topic].recent.removeReader() }

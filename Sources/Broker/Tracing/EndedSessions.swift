@@ -35,10 +35,10 @@ struct EndedSessions {
         oldest = (oldest + 1) % Self.limit
     }
 
-    /// The user's session that ended last.
+    /// The user's most recently ended session.
     func last(of user: String) -> Entry? { newestFirst.first { $0.user == user } }
 
-    /// The sessions with a subscription to the topic that ended last, newest first.
+    /// The most recently ended sessions that were subscribed to the topic, newest first.
     func newest(_ count: Int, of topic: TopicName) -> [Entry] {
         Array(newestFirst.filter { entry in entry.filters.contains { $0.matches(topic) } }.prefix(count))
     }

@@ -1,9 +1,9 @@
 import Model
 
-/// The users who are connected to one event loop. Every loop tells the other nodes, so that they can say who was
-/// connected to a node that has failed.
+/// The users who are connected to one event loop. Every loop sends its list to the other nodes, so that they can report
+/// who was connected to a node that has failed.
 package struct UserList: Equatable, Sendable {
-    /// The run of the node.
+    /// The origin of the loop's node.
     package let origin: Origin
     package let loop: Int
     package let names: [String]
@@ -31,18 +31,19 @@ struct KnownUsers {
     }
 
     private var lists: [Loop: UserList] = [:]
-    /// Which version of this loop's own list was sent to which run of a node.
+    /// The version of this loop's user list that was last sent to each origin.
     private var sent: [Origin: UInt64] = [:]
 
     mutating func note(_ list: UserList) {
         let loop = Loop(node: list.origin.node, loop: list.loop)
-        // A new run replaces everything that its predecessor has reported.
+        // A report from a restarted node replaces everything that its previous process reported.
         for (other, old) in lists where other.node == loop.node && old.origin != list.origin { lists[other] = nil }
         guard lists[loop] != nil || lists.count < Self.limit else { return }
         lists[loop] = list
     }
 
-    /// Returns the runs that do not have this version of the loop's own list yet, sorted, and notes that they get it.
+    /// Returns the origins that lack this version of the loop's user list, sorted, and marks the version as sent to
+    /// them.
     mutating func takeOutdated(_ runs: Set<Origin>, version: UInt64) -> [Origin] {
         let outdated = runs.filter { sent[$0] != version }.sorted { $0.node < $1.node }
         if sent.count > runs.count { sent = sent.filter { runs.contains($0.key) } }
@@ -60,7 +61,7 @@ struct KnownUsers {
         return found.isEmpty || found.contains { $0.count > $0.names.count } ? nil : false
     }
 
-    /// Some users of a node, sorted, and their number.
+    /// Up to `limit` of a node's users, sorted, and the total count.
     func users(of node: NodeID, upTo limit: Int) -> (names: [String], count: Int) {
         let found = lists.values.filter { $0.origin.node == node }
         let names = Set(found.flatMap(\.names))

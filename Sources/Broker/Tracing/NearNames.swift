@@ -1,8 +1,8 @@
 import Model
 
 extension TopicFilter {
-    /// Whether the filter could be a misspelling of a topic's name. A filter with a wildcard is near if it does not
-    /// match the topic, but the topic is below its literal part.
+    /// Whether the filter could be a misspelling of a topic's name. A filter with a wildcard qualifies if it does not
+    /// match the topic even though the topic is under its literal prefix.
     func isNear(_ name: TopicName) -> Bool {
         guard exact == nil else { return TopicName.areNear(text, name.text) }
         return !matches(name) && (literalParent.map { name.text.hasPrefix($0.text + "/") } ?? false)
@@ -10,7 +10,7 @@ extension TopicFilter {
 }
 
 extension TopicName {
-    /// Whether one name could be a misspelling of the other. They differ only in case, or in a few letters at one
+    /// Whether one name could be a misspelling of the other: they differ only in case, or in a few letters at one
     /// position.
     static func areNear(_ one: String, _ other: String) -> Bool {
         guard one != other, abs(one.utf8.count - other.utf8.count) <= longestSlip else { return false }
@@ -18,7 +18,7 @@ extension TopicName {
         let start = zip(left, right).prefix { $0 == $1 }.count
         let end = zip(left[start...].reversed(), right[start...].reversed()).prefix { $0 == $1 }.count
         let difference = max(left.count, right.count) - start - end
-        // In a short name, a few different letters make a different name.
+        // In a short name, a few different letters suggest an unrelated name rather than a typo.
         return difference <= longestSlip && difference * 4 <= max(left.count, right.count)
     }
 

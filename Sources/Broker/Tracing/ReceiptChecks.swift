@@ -2,7 +2,7 @@ import Model
 
 /// What a node knows about a connection's output.
 package struct OutputState: Equatable, Sendable {
-    /// The bytes that the client's machine has not acknowledged, including those that wait in this node.
+    /// The bytes that the client's machine has not acknowledged, including those still queued on this node.
     package let waitingBytes: UInt64
     /// When the client or, for an event stream, its machine was last heard from; nil if unknown.
     package let heardAt: WallTime?
@@ -14,30 +14,30 @@ package struct OutputState: Equatable, Sendable {
     }
 }
 
-/// Finds out for traces whether clients read what was written to their connections.
+/// Checks, on behalf of traces, whether clients are reading the data written to their connections.
 ///
 /// A client that hangs still accepts bytes until the buffers of both machines are full. So the node sends a ping after
 /// a message. Clients read frames in order: the pong proves that the client has read the message.
 struct ReceiptChecks {
-    /// The maximum number of events that wait for a client. Further events are reported without a check.
+    /// The maximum number of events awaiting confirmation from clients. Further events are reported without a check.
     static let limit = 1_000
     /// How long a client has to answer before it is reported as not reading.
     static let timeout: Duration = .seconds(1)
 
-    /// An event of a trace that depends on whether the client reads.
+    /// A trace event whose outcome depends on whether the client is reading.
     struct Check {
         let trace: TraceID
         var event: TraceEvent
         let begin: MonotonicTime
         /// Whether the trace waits for this event before it is ready.
         var isAwaited = false
-        /// Whether the trace was told that the client does not read.
+        /// Whether the client has already been reported as not reading.
         var isToldLate = false
     }
 
     private struct Client {
         var checks: [Check] = []
-        /// The ping without an answer, and how many of the checks it follows.
+        /// The outstanding ping, and how many of the checks it covers.
         var ping: (number: UInt64, count: Int)?
         /// When the connection's output must be measured.
         var due: MonotonicTime
@@ -54,7 +54,7 @@ struct ReceiptChecks {
         return true
     }
 
-    /// The connections that need a ping, sorted. A connection has at most one ping without an answer.
+    /// The connections that need a ping, sorted. A connection has at most one outstanding ping.
     var unpinged: [ConnectionID] { clients.filter { $0.value.ping == nil }.keys.sorted() }
 
     mutating func notePing(_ number: UInt64, to connection: ConnectionID) {
@@ -72,7 +72,7 @@ struct ReceiptChecks {
         return due
     }
 
-    /// Removes and returns the checks that a client has passed with its answer to a ping.
+    /// Removes and returns the checks that the client's pong confirms.
     mutating func answered(_ connection: ConnectionID, _ number: UInt64, at now: MonotonicTime) -> [Check] {
         guard let ping = clients[connection]?.ping, ping.number == number else { return [] }
         let passed = Array(clients[connection]!.checks.prefix(ping.count))
@@ -83,7 +83,7 @@ struct ReceiptChecks {
         return passed
     }
 
-    /// Returns the checks that a client has failed so far. Each is returned once, and can still pass later.
+    /// Returns a client's overdue checks. Each is returned once, and can still pass later.
     mutating func takeLate(_ connection: ConnectionID, at now: MonotonicTime) -> [Check] {
         var late: [Check] = []
         for index in clients[connection]?.checks.indices ?? 0..<0 {

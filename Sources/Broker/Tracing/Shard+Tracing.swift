@@ -1,8 +1,8 @@
 import Model
 
-// An operator can trace what happens to messages. The operator's event loop sends an order to the loops of every node,
-// repeats it every two seconds, and forwards their reports to the operator. If nobody traces, each message costs only
-// the check of an empty list.
+// An operator can trace what happens to messages. The operator's event loop sends a ``TraceOrder`` to the loops of
+// every node, renews it every two seconds, and forwards their reports to the operator. With no active trace, each
+// message costs one check of an empty list.
 
 extension Shard {
     mutating func startTrace(
@@ -73,7 +73,7 @@ extension Shard {
         turn.emit(.report(id))
     }
 
-    /// Repeats the trace orders and reports missing messages. If there was nothing to report, sends an empty reply, so
+    /// Renews the trace orders and reports missing messages. If there was nothing to report, sends an empty reply, so
     /// that the client knows that the trace is still active.
     mutating func tracesAreDue(_ turn: inout Turn) {
         for number in tracing.traces.keys.sorted() {
@@ -83,7 +83,7 @@ extension Shard {
         if !tracing.traces.isEmpty { turn.schedule(.traces, at: turn.now.monotonic + Tracing.interval) }
     }
 
-    /// Handles the status of the cluster's members for a trace. Sends the order to all members that can be reached.
+    /// Handles the cluster status that a trace requested. Sends the trace order to all reachable nodes.
     mutating func traceReported(
         _ number: UInt64, _ result: Result<StatusReport, Refusal>, _ turn: inout Turn
     ) {
@@ -96,7 +96,8 @@ extension Shard {
                 guard let id = NodeID(member.id), id != own else { continue }
                 let (trouble, before) = (member.trouble, trace.members[id]?.trouble)
                 trace.members[id] = (member.name, trouble, member.lag ?? 0)
-                // Whether the nodes that are down matter for a user is only known when the others have answered.
+                // When tracing a user, wait for the live nodes to answer. Only then is it clear whether a failed node
+                // is relevant.
                 if trouble != before, trace.isReady || trace.command.subject.user == nil {
                     trace.append([nodeEvent(id, trace, at: turn.now)])
                 }
@@ -121,7 +122,7 @@ extension Shard {
         tell(number, &turn)
     }
 
-    /// Reports that a node cannot be reached, since when, or that it can be reached again.
+    /// Reports that a node is unreachable (and since when), or that it is reachable again.
     private func nodeEvent(_ id: NodeID, _ trace: Trace, at now: Now) -> TraceEvent {
         let (name, trouble, _) = trace.members[id] ?? (id.description, nil, 0)
         guard let trouble else {
@@ -203,7 +204,8 @@ extension Shard {
         }
     }
 
-    /// Handles what a node knows about the former users of another node. Returns whether the event must not be shown.
+    /// Handles what a node knows about the former users of another node. Returns whether the event should be
+    /// suppressed.
     private func noteFormerUsers(_ event: TraceEvent, of node: NodeID, _ trace: inout Trace) -> Bool {
         if event.kind == .closed {
             trace.formerNodes[node] = trace.formerNodes[node] == true || event.outcome == .unreachable
@@ -307,7 +309,7 @@ extension Shard {
 }
 
 extension ClusterSummary.Member {
-    /// Why the member receives no messages from this node; nil if it does.
+    /// Why the cluster member is not receiving messages from this node; nil if there is no problem.
     fileprivate var trouble: String? {
         switch state {
         case "dead": "is dead"

@@ -1,6 +1,6 @@
 import Model
 
-// When an operator on any node traces messages, each event loop reports what happens to them at its clients. For each
+// When an operator on any node traces messages, each event loop reports whether its clients receive them. For each
 // message, it checks only a few subscribers. If there are thousands, most are only counted. A traced user is found by
 // name.
 
@@ -32,8 +32,8 @@ extension Shard {
 
     // MARK: Current state
 
-    /// Reports the current state of the subscribers, or of a user. Before a client is reported as a receiver, it must
-    /// show that it reads.
+    /// Reports the current state of the subscribers, or of a user. A client is reported as receiving only after it has
+    /// proved that it is reading.
     private mutating func explain(_ order: TraceOrder, _ turn: inout Turn) {
         let (subject, now) = (order.subject, turn.now)
         var events: [TraceEvent] = []
@@ -87,7 +87,7 @@ extension Shard {
         return events
     }
 
-    /// Reports the end of a session. The event has the topic only if the session had subscribed to it.
+    /// Reports the end of a session. The event names the topic only if the session had subscribed to it.
     private func closed(_ entry: EndedSessions.Entry, _ name: TopicName?) -> TraceEvent {
         let client = TraceEvent.Client(user: entry.user, session: "")
         let isSubscriber = name.map { name in entry.filters.contains { $0.matches(name) } } ?? true
@@ -165,8 +165,8 @@ extension Shard {
         }
     }
 
-    /// Reports whether the sessions of a user receive a topic's messages, and why not. Without a user, reports this for
-    /// some of the topic's subscribers.
+    /// Reports whether the sessions of a user receive a topic's messages, and if not, why. If `user` is nil, reports
+    /// this for some of the topic's subscribers.
     private func explain(_ name: TopicName, to user: String?, at now: Now) -> [TraceEvent] {
         let storage = user.map { sessions.sessions(of: $0, upTo: Self.subscriberLimit) } ?? subscribers(of: name)
         var events = storage.prefix(Self.subscriberLimit).map { sessionIndex in
@@ -204,7 +204,7 @@ extension Shard {
         return found
     }
 
-    /// Whether a session receives a topic's messages, and why not.
+    /// Whether a session receives a topic's messages, and if not, why.
     private func standing(_ sessionIndex: SessionIndex, _ name: TopicName) -> (TraceEvent.Outcome, String) {
         let session = sessions[sessionIndex]
         guard let topic = topics.index(of: name) else {
@@ -242,8 +242,8 @@ extension Shard {
             + (selectors.count > 3 ? ", or \(selectors.count - 3) further filters" : "")
     }
 
-    /// Names some subscriptions of a session. First come those with similar names, which the user may have confused with
-    /// the topic.
+    /// Lists some of a session's subscriptions. Those with names similar to the topic come first, because the user may
+    /// have confused them.
     private func subscriptions(of sessionIndex: SessionIndex, near name: TopicName) -> String {
         let filters = sessions[sessionIndex].subscriptions.keys(upTo: 1_000).sorted()
         let near = filters.filter { $0.isNear(name) }
@@ -261,7 +261,8 @@ extension Shard {
 
     // MARK: Receipts
 
-    /// Asks clients whether they have read what was sent to them, and measures what waits for those that do not answer.
+    /// Asks clients whether they have read what was sent to them, and measures the queued output of those that do not
+    /// answer.
     mutating func receiptsAreDue(_ turn: inout Turn) {
         for connection in tracing.receipts.unpinged {
             let number = turn.nextNumber()
@@ -323,7 +324,7 @@ extension Shard {
         tell(tracing.receipts.remove(connection), &turn) { _ in nil }
     }
 
-    /// Reports the results of checks. A trace is ready when none of its awaited checks is left.
+    /// Reports the results of checks. A trace is ready when all the checks that it is waiting for have completed.
     private mutating func tell(
         _ checks: [ReceiptChecks.Check], _ turn: inout Turn, event: (ReceiptChecks.Check) -> TraceEvent?
     ) {
@@ -339,7 +340,7 @@ extension Shard {
         }
     }
 
-    /// Reports what happened to messages for subscribers. Whether the clients have read them is reported later.
+    /// Reports the delivery outcome for each subscriber. Whether the clients have read the messages is reported later.
     private mutating func reportDeliveries(_ events: [TraceEvent], _ index: Int, _ turn: inout Turn) {
         report(events, index, &turn)
         let before = tracing.receipts.count
@@ -442,7 +443,7 @@ extension Shard {
         return visibility(of: item, &selected, sessionIndex, feed)
     }
 
-    /// Whether a client is shown a message that reaches its session, and why not.
+    /// Whether a client is shown a message that reaches its session, and if not, why.
     private func visibility(
         of item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ feed: TopicFeed
     ) -> (TraceEvent.Outcome, String) {
@@ -528,7 +529,7 @@ extension Shard {
         return event
     }
 
-    /// Describes a session for operators. A branch has the connection of its main session.
+    /// Describes a session for operators. A branch is shown with the connection of its main session.
     private func client(_ sessionIndex: SessionIndex) -> TraceEvent.Client {
         let session = sessions[sessionIndex]
         let place = TraceEvent.Client.Place(
@@ -538,6 +539,6 @@ extension Shard {
 }
 
 extension Record {
-    /// Identifies the message. Its id is made of this.
+    /// The stamp from which the message's id is derived.
     fileprivate var stamp: Stamp { Stamp(time: time, origin: origin) }
 }

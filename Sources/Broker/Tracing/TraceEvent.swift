@@ -38,9 +38,9 @@ package struct TraceEvent: Equatable, Sendable {
         case sent
         /// The client has answered a ping that was sent after the message, so it has read the message.
         case received
-        /// The client does not read: it has not answered a ping that was sent after the message.
+        /// The client is not reading: it has not answered a ping that was sent after the message.
         case unread
-        /// The message waits, because the subscriber reads too slowly or is still receiving earlier messages.
+        /// The message is queued, because the subscriber reads too slowly or is still receiving earlier messages.
         case queued
         /// The message is no longer stored. The subscriber is told about the gap.
         case lost
@@ -88,7 +88,8 @@ package struct TraceEvent: Equatable, Sendable {
 
     package var kind: Kind
     package var time: WallTime
-    /// The name of the node where it happened; its id if the name is not known. Empty if it concerns no single node.
+    /// The name of the node where the event occurred, or its id if the name is unknown. Empty if the event concerns no
+    /// single node.
     package var node: String
     package var topic: TopicName?
     /// The message that the event is about.
@@ -100,9 +101,9 @@ package struct TraceEvent: Equatable, Sendable {
     package var reason = ""
     /// The number of subscribers or events that this event stands for.
     package var count: UInt64 = 0
-    /// Since when nothing has been heard from a client that does not read; nil if unknown.
+    /// For a client that is not reading, when it was last heard from; nil if unknown.
     package var since: WallTime?
-    /// How many bytes wait for a client that does not read.
+    /// For a client that is not reading, the number of bytes queued for it.
     package var waitingBytes: UInt64 = 0
     /// The message as one JSON value. Empty if the message is too long, is a table row, or may not be read by the
     /// operator.
@@ -143,7 +144,7 @@ package struct TraceSubject: Equatable, Sendable {
 
 /// Identifies a trace. The event loop to which the operator is connected assigns the number.
 package struct TraceID: Hashable, Sendable {
-    /// The run of the operator's node.
+    /// The origin of the operator's node.
     package let origin: Origin
     package let loop: Int
     package let number: UInt64
@@ -155,8 +156,8 @@ package struct TraceID: Hashable, Sendable {
     }
 }
 
-/// Asks an event loop to report events for a trace. The order is repeated regularly. A loop that no longer receives it
-/// stops reporting.
+/// Asks an event loop to report events for a trace. The order is renewed periodically. A loop stops reporting when the
+/// renewals stop.
 package struct TraceOrder: Equatable, Sendable {
     package let id: TraceID
     package let subject: TraceSubject

@@ -1,36 +1,36 @@
 import Model
 
-/// The traces of one event loop. It reports events for traces of all operators, and collects the events for operators
-/// who are connected to it.
+/// The tracing state of one event loop. The loop reports events for every operator's trace, and collects events for the
+/// operators connected to it.
 struct Tracing {
     /// The maximum number of traces for which a loop reports events. Further orders are ignored.
     static let watchLimit = 64
     /// The maximum number of traces that a loop collects.
     static let traceLimit = 10
-    /// How often orders are repeated, and how often the operator hears about messages that are missing.
+    /// How often trace orders are renewed and missing messages are reported to the operator.
     static let interval: Duration = .seconds(2)
-    /// How long an order is valid if it is not repeated. After that, the operator is assumed to be gone.
+    /// How long a trace order stays valid without renewal. After that, the operator is assumed to be gone.
     static let orderLimit: Duration = .seconds(10)
     /// How long nodes have to answer.
     static let answerLimit: Duration = .seconds(3)
 
     private(set) var watches: [Watch] = []
-    /// By number.
+    /// The traces that this loop collects, keyed by number.
     var traces: [UInt64: Trace] = [:]
     var receipts = ReceiptChecks()
     var refusals = RefusedSubscriptions()
     /// Who is connected to the other nodes.
     var users = KnownUsers()
-    /// For each order that asks for the state of subscribers: how many clients have not shown yet whether they read.
+    /// For each trace order that asks for the state of subscribers, the number of receipt checks still pending.
     var unexplained: [TraceID: Int] = [:]
 
     /// Whether any trace needs events from this loop.
     var isWatching: Bool { !watches.isEmpty }
 
-    /// When the next order expires if it is not repeated.
+    /// When the next trace order expires unless it is renewed.
     var nextEnd: MonotonicTime { watches.map(\.end).min() ?? .distantFuture }
 
-    /// Applies an order. It replaces earlier orders for the same trace.
+    /// Applies a trace order. It replaces earlier orders for the same trace.
     mutating func apply(_ order: TraceOrder, at now: Now) {
         let place = watches.firstIndex { $0.id == order.id }
         if let place, order.follows {
@@ -59,7 +59,7 @@ struct Tracing {
 
     /// One trace for which this loop reports events.
     struct Watch {
-        /// The maximum number of reported messages per second, and at once.
+        /// The rate limit for reported messages: messages per second, and burst size.
         private static let (rate, burst) = (100, 200)
 
         let id: TraceID
@@ -81,9 +81,9 @@ struct Tracing {
 
 /// A trace of an operator who is connected to this loop. It collects the reports from the loops of all nodes.
 struct Trace {
-    /// The maximum number of events that wait for the operator. Further events are left out.
+    /// The maximum number of events queued for the operator. Further events are dropped.
     static let waitingLimit = 2_000
-    /// The maximum number of messages for which the trace remembers the nodes that they reached.
+    /// The maximum number of messages whose arrival at each node is tracked.
     static let messageLimit = 200
     /// The maximum number of subscribers of a node that the trace remembers.
     static let clientLimit = 200
@@ -99,9 +99,9 @@ struct Trace {
     var answers: [NodeID: (loops: Int, answered: Set<Int>)] = [:]
     /// The cluster members as last reported to the operator.
     var members: [NodeID: (name: String, trouble: String?, lag: UInt64)] = [:]
-    /// Whether all nodes have answered, or the time for answers is over.
+    /// Whether all nodes have answered, or the timeout has expired.
     var isReady = false
-    /// Whether any node has a connection of the user.
+    /// Whether the user is connected to any node.
     var hasFoundUser = false
     /// For nodes that cannot be reached: whether the user was connected to them. Missing if no node knows.
     var formerNodes: [NodeID: Bool] = [:]
@@ -134,7 +134,7 @@ struct Trace {
         fileprivate var isDone = false
     }
 
-    /// Records that a message has reached a node. Returns whether this is the first one.
+    /// Records that a message has reached a node. Returns whether this is the first node that it has reached.
     mutating func note(_ message: Stamp, _ topic: TopicName, at node: NodeID, _ now: MonotonicTime) -> Bool {
         if let place = messages.lastIndex(where: { $0.message == message }) {
             messages[place].reached.insert(node)
@@ -146,7 +146,7 @@ struct Trace {
         return true
     }
 
-    /// Does not report later that the newest message is missing at a node.
+    /// Prevents the message from being reported as missing at this node later.
     mutating func excuse(_ node: NodeID, from message: Stamp) {
         guard let place = messages.lastIndex(where: { $0.message == message }) else { return }
         messages[place].reached.insert(node)

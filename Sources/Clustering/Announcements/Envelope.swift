@@ -1,6 +1,6 @@
 import Model
 
-/// An encoded peer message with its sender and its receiver: an event loop of this node, and one of another node.
+/// An encoded peer message, addressed from an event loop on this node to an event loop on another node.
 ///
 /// Peer messages are not stored. They are lost when one of the two processes ends.
 package struct Envelope: Equatable, Sendable {
@@ -13,7 +13,7 @@ package struct Envelope: Equatable, Sendable {
     package let bytes: [UInt8]
     /// Whether the peer message returns to its sender if the node cannot be reached.
     package let returnPolicy: ReturnPolicy
-    /// The first version of the wire format in which the receiver can read the content.
+    /// The minimum wire format version that the receiver needs to decode the content.
     package let needs: UInt8
 
     package init(

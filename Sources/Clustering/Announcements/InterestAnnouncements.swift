@@ -5,7 +5,7 @@ package struct InterestAnnouncements {
     private var local = LocalInterest()
     /// Changes that every reachable member must still confirm, ordered by version.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
-    /// The newest version that each peer, in any of its runs, has used to forward messages.
+    /// The newest version that each peer has used to forward messages, tracked across the peer's restarts.
     private var forwarding: [NodeID: UInt64] = [:]
 
     /// The difference between an older version and the current one.
@@ -41,7 +41,7 @@ package struct InterestAnnouncements {
         return local.version == difference.base ? nil : difference
     }
 
-    /// Whether a change waits for confirmation.
+    /// Whether any change is still unconfirmed.
     package var hasUnconfirmed: Bool { !unconfirmed.isEmpty }
 
     /// Notes that a peer now uses this version to forward messages.
@@ -52,13 +52,13 @@ package struct InterestAnnouncements {
     /// Removes a peer that is no longer a member.
     package mutating func forget(_ peer: NodeID) { forwarding[peer] = nil }
 
-    /// Whether a peer has forwarded the topic's messages since the first subscriber came. If so, a gap means lost
-    /// messages.
+    /// Whether a peer has forwarded the topic's messages since the topic got its first subscriber. If so, a gap means
+    /// lost messages.
     package func hasForwarded(_ topic: TopicName, by peer: NodeID) -> Bool {
         local.version(since: topic).map { $0 <= forwarding[peer] ?? 0 } ?? false
     }
 
-    /// Removes and returns the changes that every reachable member has confirmed with `version`.
+    /// Removes and returns the changes that every reachable member has confirmed up to `version`.
     package mutating func takeConfirmed(through version: UInt64) -> [(loop: Int, id: UInt64)] {
         let done = unconfirmed.prefix { $0.version <= version }
         unconfirmed.removeFirst(done.count)

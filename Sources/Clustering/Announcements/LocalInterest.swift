@@ -13,7 +13,7 @@ struct LocalInterest {
     /// The filters, sorted.
     var filters: [TopicFilter] { counts.keys.sorted() }
 
-    /// Counts new and ended uses of filters. Returns the filters that were added to the set and removed from it.
+    /// Updates the filters' reference counts. Returns the filters that were added to the set and removed from it.
     mutating func change(added: [TopicFilter], removed: [TopicFilter]) -> (added: [TopicFilter], removed: [TopicFilter])
     {
         var gained: [TopicFilter] = []
@@ -36,7 +36,7 @@ struct LocalInterest {
         return (gained, lost)
     }
 
-    /// The version since which the topic was needed without interruption; nil if it is not needed now.
+    /// The version since which the interest has continuously covered the topic; nil if it does not cover the topic now.
     func version(since topic: TopicName) -> UInt64? {
         since.matches(topic).map(\.value).min()
     }

@@ -13,13 +13,13 @@ package struct MemoryGaps {
     /// The nodes whose messages are missing, sorted.
     package var nodes: [NodeID] { origins.keys.sorted() }
 
-    /// The size of the records that wait for earlier ones from the same node, in bytes.
+    /// The size of the buffered out-of-order records from a node, in bytes.
     package func earlyBytes(of node: NodeID) -> Int { origins[node]?.earlyBytes ?? 0 }
 
-    /// Notes that a partition continues up to an offset, and keeps the record that showed it. If there are too many
-    /// gaps, the missing messages are reported as lost.
+    /// Notes that a partition has messages up to an offset, and buffers the record that revealed the gap. If there are
+    /// too many gaps, the missing messages are reported as lost.
     ///
-    /// - Parameter run: the current run of the node. Partitions of other runs are ignored.
+    /// - Parameter run: the node's current origin. Partitions of other origins are ignored.
     /// - Returns: whether there is a gap to fetch.
     package mutating func note(
         _ place: MemoryPartition, through offset: UInt64, _ record: Record? = nil, of run: Origin?,
@@ -51,9 +51,10 @@ package struct MemoryGaps {
         turn.ledger.raise([HighWatermark(place, offsets.upperBound)])
     }
 
-    /// Ends a fetch after the node has sent what it had. Passes the early records to the ledger if they follow now.
+    /// Ends a fetch after the node has sent what it had. Passes buffered out-of-order records to the ledger if they are
+    /// now in sequence.
     ///
-    /// - Returns: whether the partition had a gap. Then the next one can be fetched.
+    /// - Returns: whether the partition had a gap. If so, the next partition can be fetched.
     package mutating func fetched(_ place: MemoryPartition, from node: NodeID, in turn: inout ReplicationTurn) -> Bool {
         guard let gap = origins[node]?.gaps[place] else { return false }
         let early = origins[node]!.takeEarly(of: place)
@@ -74,8 +75,8 @@ package struct MemoryGaps {
         return true
     }
 
-    /// The next partition to fetch from a node, and the last offset that this node has of it. Returns nil if a fetch is
-    /// running or nothing can be fetched.
+    /// The next partition to fetch from a node, and this node's last offset in that partition. Returns nil if a fetch
+    /// is running or nothing can be fetched.
     package mutating func nextFetch(from node: NodeID, in turn: inout ReplicationTurn) -> (
         place: MemoryPartition, after: UInt64
     )? {
@@ -97,11 +98,11 @@ package struct MemoryGaps {
     /// Allows the next fetch, because the answer to the last one is lost: the node's lane or process has changed.
     package mutating func restartFetch(from node: NodeID) { origins[node]?.requestedAt = nil }
 
-    /// Removes closed gaps, and gives up gaps that the node can no longer fill or has not filled in time. If the node
+    /// Removes closed gaps, and abandons gaps that the node can no longer fill or has not filled in time. If the node
     /// has not answered the last fetch, the next partition can be fetched.
     ///
-    /// - Parameter run: the node's current run; nil if the node is unreachable.
-    /// - Returns: how many gaps were given up.
+    /// - Parameter run: the node's current origin; nil if the node is unreachable.
+    /// - Returns: how many gaps were abandoned.
     package mutating func advance(_ node: NodeID, run: Origin?, in turn: inout ReplicationTurn) -> Int {
         guard let queue = origins[node]?.queue else { return 0 }
         var givenUp = 0
@@ -122,7 +123,7 @@ package struct MemoryGaps {
         return givenUp
     }
 
-    /// Passes the early records to the ledger, and reports the missing messages as lost.
+    /// Passes the buffered out-of-order records to the ledger, and reports the missing messages as lost.
     private func giveUp(_ gap: OriginGaps.Gap, at place: MemoryPartition, in turn: inout ReplicationTurn) {
         for record in gap.early {
             guard let message = record.message else { continue }

@@ -2,28 +2,28 @@ import Model
 
 /// The gaps in one node's memory topics. They are fetched from the node's ring buffers, one partition at a time.
 struct OriginGaps {
-    /// The partitions in the order in which they are fetched. The first one is fetched now.
+    /// The partitions in the order in which they are fetched. The first one is currently being fetched.
     private(set) var queue: ArraySlice<MemoryPartition> = []
     private(set) var gaps: [MemoryPartition: Gap] = [:]
-    /// The size of the records that wait for earlier ones, in bytes.
+    /// The size of the buffered out-of-order records, in bytes.
     private(set) var earlyBytes = 0
-    /// When the first partition was requested; nil if it was not.
+    /// When the first partition was requested; nil if it has not been requested yet.
     var requestedAt: MonotonicTime?
 
-    /// The missing messages of a partition: all between the last one on this node and the high watermark, except the
-    /// early records.
+    /// The messages missing from a partition: those between this node's last offset and the high watermark, except the
+    /// records in `early`.
     struct Gap {
         /// The last offset that is known to exist.
         var highWatermark: UInt64
         /// Records that arrived before their predecessors, in order.
         var early: [Record] = []
-        /// When the gap is given up; nil until the partition is first requested.
+        /// When the gap is abandoned; nil until the partition is first requested.
         var deadline: MonotonicTime?
     }
 
     var isEmpty: Bool { gaps.isEmpty }
 
-    /// Notes that a partition continues up to an offset. Returns false if there are `limit` gaps already.
+    /// Notes that a partition has messages up to an offset. Returns false if there are `limit` gaps already.
     mutating func note(_ place: MemoryPartition, through highWatermark: UInt64, limit: Int) -> Bool {
         if gaps[place] != nil {
             gaps[place]!.highWatermark = max(gaps[place]!.highWatermark, highWatermark)
@@ -35,7 +35,7 @@ struct OriginGaps {
         return true
     }
 
-    /// Keeps an early record if there is room. Otherwise it is fetched again later.
+    /// Buffers an out-of-order record if there is room. Otherwise it is fetched again later.
     mutating func keep(_ record: Record, at offset: UInt64, of place: MemoryPartition, limit: Int) {
         let cost = RecordTail.cost(of: record)
         guard gaps[place] != nil, earlyBytes + cost <= limit else { return }
@@ -44,7 +44,7 @@ struct OriginGaps {
         gaps[place]!.early.append(record)
     }
 
-    /// Removes and returns the early records of a partition.
+    /// Removes and returns the buffered out-of-order records of a partition.
     mutating func takeEarly(of place: MemoryPartition) -> [Record] {
         guard let records = gaps[place]?.early, !records.isEmpty else { return [] }
         gaps[place]!.early = []
@@ -52,7 +52,7 @@ struct OriginGaps {
         return records
     }
 
-    /// Sets the deadline of a gap, unless it has one.
+    /// Sets the deadline of a gap, unless it is already set.
     mutating func start(_ place: MemoryPartition, deadline: MonotonicTime) {
         if gaps[place]?.deadline == nil { gaps[place]?.deadline = deadline }
     }

@@ -7,7 +7,8 @@ package struct PresenceAnnouncements {
     private let node: NodeID
     private var local = LocalPresence()
     private var peers: [NodeID: PeerPresence] = [:]
-    /// Event loops that wait until every reachable member has received a version, ordered by version.
+    /// Pending confirmations for event loops, ordered by version. Each completes when all reachable members have
+    /// received its version.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
 
     /// - Parameter node: this node.
@@ -50,7 +51,7 @@ package struct PresenceAnnouncements {
     /// Makes an event loop wait until every reachable member has received all earlier announcements.
     package mutating func awaitConfirmation(loop: Int, id: UInt64) { unconfirmed.append((loop, id, local.version)) }
 
-    /// Whether an event loop waits for a confirmation.
+    /// Whether an event loop is waiting for a confirmation.
     package var hasUnconfirmed: Bool { !unconfirmed.isEmpty }
 
     /// Removes and returns the event loops whose version every reachable member has received.
@@ -65,7 +66,7 @@ package struct PresenceAnnouncements {
     /// The version of a peer's announcements that this node has; 0 for none.
     package func version(of peer: NodeID) -> UInt64 { peers[peer]?.version ?? 0 }
 
-    /// Applies a peer's changes since version `base`. Ignores them if this node has another version.
+    /// Applies a peer's changes since version `base`. Ignores them if this node's copy is not at that version.
     package mutating func merge(_ changes: [PresenceChange], base: UInt64, from peer: NodeID) -> [PresenceShift] {
         guard let following = peers[peer]?.apply(changes, base: base) else { return [] }
         return apply(following, of: peer)
@@ -105,14 +106,14 @@ package struct PresenceAnnouncements {
 
     // MARK: All clients
 
-    /// The entries of a place on all nodes, unsorted.
+    /// The entries in a presence scope, across all nodes, unsorted.
     package func entries(of place: PresenceScope) -> [(node: NodeID, connection: String, entry: PresenceEntry)] {
         peers.reduce(local.set.entries(of: place).map { (node, $0.key, $0.value) }) { found, peer in
             found + peer.value.set.entries(of: place).map { (peer.key, $0.key, $0.value) }
         }
     }
 
-    /// The number of entries of a place on all nodes.
+    /// The number of entries in a presence scope, across all nodes.
     package func count(of place: PresenceScope) -> Int {
         peers.values.reduce(local.set.count(of: place)) { $0 + $1.set.count(of: place) }
     }
@@ -127,13 +128,13 @@ package struct PresenceShift: Sendable {
     package let key: PresenceKey
     package let entry: PresenceEntry
     package let node: NodeID
-    /// The number of entries of the place on all nodes after the change.
+    /// The number of entries in the presence scope, across all nodes, after the change.
     package let count: Int
 }
 
 extension PresenceChange {
-    /// Converts the change to a version of the lane format. If the version does not support its kind, it becomes a
-    /// removal without effect. So both sides count the same number of changes.
+    /// Converts the change to a version of the lane format. A change that the version does not support becomes a no-op
+    /// removal, so that both sides count the same number of changes.
     fileprivate func readable(in version: UInt8) -> PresenceChange {
         guard key.place.kind.needs > version else { return self }
         return .remove(PresenceKey(.typing, in: key.place.topic, connection: ""))

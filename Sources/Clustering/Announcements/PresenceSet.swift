@@ -44,7 +44,7 @@ struct PresenceSet: Equatable {
 /// The presence set of this node's clients. Its version counts the changes. The newest changes are kept for peers that
 /// are almost up to date.
 struct LocalPresence {
-    /// How many changes are kept. A peer that lacks more gets the whole set.
+    /// How many changes are kept. A peer that is further behind gets the whole set.
     static let keptChanges = 16_384
 
     private(set) var set = PresenceSet()
@@ -72,14 +72,14 @@ struct PeerPresence {
     /// 0 until the first whole set has arrived.
     private(set) var version: UInt64 = 0
     private(set) var set = PresenceSet()
-    /// The received parts of a whole set that is not complete yet.
+    /// The parts received so far during a transfer of the whole set.
     private var coming: PresenceSet?
 
     /// The maximum number of entries of a peer. Further ones are ignored.
     static let entryLimit = 262_144
 
-    /// Accepts changes since version `base`, which the caller must then apply. Returns nil if this node has another
-    /// version.
+    /// Accepts changes since version `base`, which the caller must then apply. Returns nil if this node's copy is not
+    /// at that version.
     mutating func apply(_ changes: [PresenceChange], base: UInt64) -> [PresenceChange]? {
         guard version > 0, base == version else { return nil }
         version += UInt64(changes.count)

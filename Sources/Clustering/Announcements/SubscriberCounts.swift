@@ -15,8 +15,8 @@ package struct SubscriberCounts {
         version += 1
     }
 
-    /// Replaces a peer's counts. If one of the new counts is 0, adds them instead. At most
-    /// ``LaneItem/maximumSubscribedTopics`` are kept.
+    /// Replaces a peer's counts. A count of 0 marks a continuation, which is merged into the existing counts instead.
+    /// At most ``LaneItem/maximumSubscribedTopics`` counts are kept.
     package mutating func merge(_ counts: [TopicName: UInt64], from peer: NodeID) {
         let counted = counts.filter { $0.value > 0 }
         let isContinued = counted.count < counts.count

@@ -1,6 +1,6 @@
 import Model
 
-/// Writes one packet: first its head, then as many member updates as fit.
+/// Writes one packet: first its header, then as many member updates as fit.
 struct GossipPacketWriter {
     private var head: ByteWriter
     private var news = ByteWriter(reservingCapacity: GossipPacket.maximumBytes)

@@ -6,7 +6,7 @@ import Model
 ///     fields of the kind · reserved (ping and acknowledgement: bytes with a varint length, currently none)
 ///     count u8 · that many updates
 ///
-/// A packet has at most ``maximumBytes``. So even the encrypted packet fits into one datagram on any network.
+/// A packet is at most ``maximumBytes`` long, so even the encrypted packet fits into one datagram on any network.
 package struct GossipPacket: Equatable, Sendable {
     /// The process that sends the packet, and its state. Receivers use it to correct what they know about the sender.
     package let sender: Sender
@@ -31,7 +31,7 @@ package struct GossipPacket: Equatable, Sendable {
         case acknowledgement(UInt32)
         /// Tells a member that the target of its ping request has not answered yet.
         case nack(UInt32)
-        /// Asks the receiver to ping this process of the target.
+        /// Asks the receiver to ping the target node's process with this boot.
         case pingRequest(UInt32, target: NodeID, boot: Boot)
         /// Contains only member updates.
         case gossip
@@ -63,7 +63,7 @@ package struct MemberUpdate: Equatable, Sendable {
     package static let maximumAccusers = 4
 }
 
-/// The process of a node that a packet goes to, and its address for gossip.
+/// A packet's destination: a specific process of a node, and its gossip address.
 package struct ProcessAddress: Equatable, Sendable {
     package let node: NodeID
     package let boot: Boot

@@ -1,6 +1,6 @@
 import Model
 
-/// What this node knows about a member of the cluster. This node has such a record too.
+/// What this node knows about a member of the cluster. The node also keeps such a record for itself.
 ///
 /// Within one ``Run``, only `incarnation` and `state` change. An encoded record has at most ``maximumBytes``.
 package struct Member: Hashable, Sendable {
@@ -10,7 +10,7 @@ package struct Member: Hashable, Sendable {
     package let name: String
     /// The process that the record describes.
     package let run: Run
-    /// How often the process has refuted false reports about itself. Starts at 0.
+    /// How many times the process has refuted false reports about itself. Starts at 0.
     package internal(set) var incarnation: UInt64
     /// The state of the process, as far as this node knows.
     package internal(set) var state: MemberState
@@ -32,7 +32,7 @@ package struct Member: Hashable, Sendable {
     package static let maximumHostBytes = 253
     /// The maximum number of client addresses of a member.
     package static let maximumFronts = 4
-    /// The maximum size of an encoded record, in bytes. So every packet has room for one.
+    /// The maximum size of an encoded record, in bytes. This ensures that every packet has room for a record.
     package static let maximumBytes = 512
 
     /// Decides which of two records of the same node is newer.
@@ -50,7 +50,7 @@ package struct Member: Hashable, Sendable {
 /// One process of a node, identified by its start time and its boot.
 ///
 /// Runs of a node are ordered by start time. So a restarted process, whose incarnation is 0 again, replaces everything
-/// that is known about the previous one. If two start times are equal, the boots decide.
+/// that is known about the previous one. Ties are broken by boot.
 package struct Run: Hashable, Comparable, Sendable {
     /// When the process started, in milliseconds since 1970. Always later than the node's previous run.
     package let epochMilliseconds: UInt64
@@ -97,7 +97,7 @@ package enum MemberState: UInt8, CaseIterable, Sendable {
     package var isLiving: Bool { self == .alive || self == .suspect }
 }
 
-/// This node's own record at the start.
+/// This node's own record at startup.
 package struct LocalMember: Sendable {
     /// The initial record: alive, with incarnation 0.
     package let member: Member

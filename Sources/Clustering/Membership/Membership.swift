@@ -5,8 +5,8 @@ import Model
 /// A pure core without I/O. The owner passes in the time, packets and sessions, and performs the returned effects. It
 /// must call ``advance(to:into:)`` no later than ``nextDeadline``.
 ///
-/// Each part decides one thing and keeps its state private. This type passes packets and times to the parts, and turns
-/// their results into effects.
+/// Each component has one responsibility and keeps its state private. This type passes packets and times to the
+/// components, and turns their results into effects.
 ///
 /// Das, Gupta, Motivala: "SWIM", DSN 2002. Dadgar, Phillips, Currey: "Lifeguard", DSN-W 2018. The formulas are those of
 /// HashiCorp's memberlist.
@@ -22,15 +22,16 @@ package struct Membership: Sendable {
     private var challenges: Challenges
     private var seeds: Seeds
     private var pingNumbers = PingNumbers()
-    /// Sends queued updates in packets of their own.
+    /// Sends queued updates in dedicated gossip packets.
     private var gossip: PeriodicTask
     /// Exchanges member lists.
     private var sync: PeriodicTask
-    /// Greets dead and away members.
+    /// Sends hellos to members that are `dead` or `away`.
     private var reconnect: PeriodicTask
     /// Whether membership has ended, because another process owns this node's id or an operator removed the node.
     private var hasEnded = false
-    /// Nodes that an operator removed, according to the registry. Their processes are told so and otherwise ignored.
+    /// Nodes that an operator removed, according to the registry. Their processes are notified of the removal and
+    /// otherwise ignored.
     private var removed: Set<NodeID> = []
 
     /// Starts without other members.
@@ -60,15 +61,15 @@ package struct Membership: Sendable {
 
     /// Sets the addresses at which other nodes may be found. Replaces earlier ones.
     ///
-    /// As long as no living node is known at an address, it is greeted again and again, with growing pauses. At most
-    /// ``Seeds/maximumCount`` addresses are used.
+    /// This node keeps sending hellos to each address, with exponential backoff, while it knows of no live node there.
+    /// At most ``Seeds/maximumCount`` addresses are used.
     package mutating func join(_ hostPorts: [HostPort], at now: MonotonicTime, into effects: inout [MembershipEffect]) {
         seeds.replace(with: hostPorts, at: now)
         greetSeeds(at: now, into: &effects)
     }
 
-    /// Reports a session with this process of a node. If it was not known to be alive, both exchange their member
-    /// lists.
+    /// Called when a session with a peer's process is established. If the process was not known to be alive, the two
+    /// nodes exchange member lists.
     package mutating func greeted(
         _ node: NodeID, boot: Boot, at hostPort: HostPort, at now: MonotonicTime, into effects: inout [MembershipEffect]
     ) {
@@ -122,8 +123,8 @@ package struct Membership: Sendable {
         if !isolation.isEmpty { effects.append(.isolated(isolation)) }
     }
 
-    /// Detects that this process was stalled. Answers may be waiting unread, so all timers are moved past the stall,
-    /// and the node trusts its own timing less.
+    /// Detects that this process was stalled. Answers may be waiting unread, so timers are postponed past the stall,
+    /// and later probes get more time.
     private mutating func allowForStall(at now: MonotonicTime) {
         let stall = now - nextTimeout
         guard stall > settings.stallTolerance else { return }
@@ -179,7 +180,7 @@ package struct Membership: Sendable {
         send(.ping(next.number), to: next.target.address, into: &effects)
     }
 
-    /// Pings the members that this node suspects. Declares members dead whose suspicion has timed out.
+    /// Pings the members that this node suspects. Declares a member dead when its suspicion has timed out.
     private mutating func advanceSuspicions(to now: MonotonicTime, into effects: inout [MembershipEffect]) {
         for (node, isExpired) in view.dueSuspicions(at: now) {
             guard let member = view.others[node] else { continue }
@@ -194,7 +195,8 @@ package struct Membership: Sendable {
 
     // MARK: Receiving
 
-    /// Processes a packet. The caller has verified that `node` sent it to this process and that it is unchanged.
+    /// Processes a packet. The caller has verified that `node` sent it to this process and that it was not tampered
+    /// with.
     package mutating func receive(
         _ packet: ArraySlice<UInt8>, from node: NodeID, at hostPort: HostPort, at now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -215,12 +217,13 @@ package struct Membership: Sendable {
         guard !hasEnded else { return }
         answer(decoded, from: sender, at: now, into: &effects)
         if case .sync = decoded.body { return }
-        // Request the sender's record if it is still unknown. A list starts with this record, so asking again after a
-        // list would not help.
+        // Request the sender's record if it is still unknown. A member list starts with that record, so asking again in
+        // response to a list would not help.
         if view.others[node]?.run != decoded.sender.run { sendList(wantsReply: true, to: sender, into: &effects) }
     }
 
-    /// Decides whether the sender is the accepted process of its node. If not, tells it so, or starts a challenge.
+    /// Decides whether the sender is the accepted process of its node. If not, refuses the sender or starts a
+    /// challenge.
     private mutating func accepts(
         _ packet: GossipPacket, from sender: ProcessAddress, at now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -241,7 +244,7 @@ package struct Membership: Sendable {
             if run > local.run { refuse(run, owner: local.run, at: sender, into: &effects) }
             return false
         }
-        // A removed node may still announce that it leaves.
+        // A removed node may still announce that it is leaving.
         if removed.contains(sender.node), packet.sender.state != .left {
             counters.processesRefused += 1
             send(.removed(run), to: sender, into: &effects)
@@ -301,15 +304,16 @@ package struct Membership: Sendable {
             merge(update, from: node, isList: isList, at: now, into: &effects)
         }
         guard !hasEnded, let known = view.others[node], known.run == packet.sender.run else { return }
-        // The head of the packet contains the sender's own state. This ends most suspicions.
+        // The packet header contains the sender's own state. This ends most suspicions.
         let reported = known.with(incarnation: packet.sender.incarnation, state: packet.sender.state)
         merge(reported, at: now, into: &effects)
     }
 
     /// Merges what `sender` reports about a member.
     ///
-    /// If the report is part of a member list (`isList`), a death counts only as a suspicion. After a partition, each
-    /// side lists the members of the other side as dead, and these need time to refute it.
+    /// If the report is part of a member list (`isList`), a death counts only as a suspicion. After a network
+    /// partition, each side lists the members of the other side as dead, and those members need time to refute the
+    /// claim.
     private mutating func merge(
         _ update: MemberUpdate, from sender: NodeID, isList: Bool, at now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -324,7 +328,7 @@ package struct Membership: Sendable {
             accusers = [sender]
         }
         merge(claim, accusers: accusers, at: now, into: &effects)
-        // Greet a process that another member has reported. Then a session exists before the first ping.
+        // Greet a process that another member has reported, so that a session exists before the first ping.
         let isNews = known?.run != claim.run || known?.state.isLiving != true
         if isNews, claim.state.isLiving, sender != claim.id, view.others[claim.id] == claim {
             effects.append(.greet(claim.gossip))
@@ -431,7 +435,8 @@ package struct Membership: Sendable {
         removed.formUnion(news)
         for node in news where !hasEnded {
             if node == local.id {
-                // A node that leaves on request has announced it already. It continues until all members know.
+                // A node that leaves on request has already announced its departure. It keeps running until all members
+                // know.
                 if local.state != .left { endAsRemoved(into: &effects) }
             } else if let known = view.others[node], known.state != .left {
                 merge(known.with(state: .left), at: now, into: &effects)
@@ -456,14 +461,14 @@ package struct Membership: Sendable {
         if view.others.livingCount == 0 { view.dropUnsentChanges() }
     }
 
-    /// Sends one packet, filled up with unsent changes.
+    /// Sends one packet, piggybacking as many unsent changes as fit.
     private mutating func send(
         _ body: GossipPacket.Body, to address: ProcessAddress, into effects: inout [MembershipEffect]
     ) {
         emit(view.packet(body, to: address.node, boot: address.boot), to: address, into: &effects)
     }
 
-    /// Sends the whole member list. If `wantsReply`, the recipient answers with its own.
+    /// Sends the whole member list. If `wantsReply`, the recipient answers with its own list.
     private mutating func sendList(
         wantsReply: Bool, to address: ProcessAddress, into effects: inout [MembershipEffect]
     ) {

@@ -18,14 +18,14 @@ package enum MembershipEffect: Equatable, Sendable {
     /// An operator removed this node from the cluster. It must stop and start again as a new node. Membership has
     /// ended.
     case removed
-    /// A packet from an authenticated peer could not be decoded. It has changed nothing.
+    /// A packet from an authenticated peer could not be decoded. It was ignored.
     case malformed(FormatError, from: NodeID)
 }
 
 /// Counters since the start of the process.
 package struct MembershipCounters: Equatable, Sendable {
     package internal(set) var packetsSent: UInt64 = 0
-    /// The size of these packets before encryption.
+    /// The size of the sent packets before encryption.
     package internal(set) var bytesSent: UInt64 = 0
     /// Includes malformed packets.
     package internal(set) var packetsReceived: UInt64 = 0
@@ -45,7 +45,7 @@ package struct MembershipCounters: Equatable, Sendable {
     package internal(set) var challenges: UInt64 = 0
     /// Processes that were refused, because their node id is taken or their node was removed.
     package internal(set) var processesRefused: UInt64 = 0
-    /// How often this process was stalled, so that its timers were moved.
+    /// How many times this process stalled and had to postpone its timers.
     package internal(set) var stalls: UInt64 = 0
     /// Members that were ignored because the list was full.
     package internal(set) var membersRefused: UInt64 = 0

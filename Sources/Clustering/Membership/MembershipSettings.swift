@@ -11,43 +11,45 @@ package struct MembershipSettings: Sendable {
     package var probeTimeout: Duration = .milliseconds(100)
     /// How many members are asked to ping a member that did not answer (SWIM §4.1: k).
     package var relays = 3
-    /// The minimum duration of a suspicion is this × max(1, log10 N) × `probeInterval`.
+    /// The minimum duration of a suspicion is this value × max(1, log10 N) × `probeInterval`.
     package var suspicionMultiplier = 4
-    /// The maximum duration of a suspicion, which applies without confirmations, is this × the minimum.
+    /// Without confirmations, a suspicion lasts this many times its minimum duration.
     package var suspicionMaximumFactor = 2
     /// How many independent confirmations reduce a suspicion to its minimum duration (Lifeguard §4.2: K).
     package var suspicionConfirmations = 2
     /// How often a node pings a member that it suspects. The ping tells the member of the suspicion.
     package var suspectPingInterval: Duration = .milliseconds(150)
-    /// Each member sends a changed record this × ⌈log10(N + 1)⌉ times (SWIM §4.1: λ).
+    /// Each member sends a changed record `retransmitMultiplier` × ⌈log10(N + 1)⌉ times (SWIM §4.1: λ).
     package var retransmitMultiplier = 4
-    /// How often queued updates are sent in packets of their own.
+    /// How often queued updates are sent in dedicated gossip packets.
     package var gossipInterval: Duration = .milliseconds(100)
-    /// How many members receive such a packet each time.
+    /// How many members receive a gossip packet in each gossip interval.
     package var gossipFanOut = 3
     /// How often the whole member list is exchanged with one random member.
     package var syncInterval: Duration = .seconds(30)
-    /// How often random dead or away members are greeted, so that the cluster rejoins after a partition.
+    /// How often random dead or away members are greeted, so that the cluster heals after a network partition.
     package var reconnectInterval: Duration = .seconds(1)
-    /// How many of them are greeted each time.
+    /// How many dead or away members are greeted in each reconnect interval.
     package var reconnectFanOut = 3
-    /// The first pause before a silent seed is greeted again. It doubles each time.
+    /// The initial backoff between hellos to an unresponsive seed. It doubles after each attempt.
     package var greetInterval: Duration = .milliseconds(200)
-    /// The maximum pause between two greetings of a silent seed. Greetings never stop.
+    /// The maximum backoff between hellos to an unresponsive seed. The node never stops trying.
     package var greetIntervalMaximum: Duration = .seconds(5)
-    /// The maximum pause while no other living member is known.
+    /// The maximum backoff while no other living member is known.
     package var lonelyGreetIntervalMaximum: Duration = .seconds(1)
     /// How often a process is pinged after another one has claimed its node id.
     package var challengeInterval: Duration = .milliseconds(100)
-    /// After how many unanswered pings the newcomer gets the node id.
+    /// How many pings the incumbent must miss before the newcomer gets the node id.
     package var challengePings = 6
-    /// How long to wait for an answer from any seed before operators are told. They are told again after each
+    /// How long to wait for an answer from any seed before operators are warned. The warning repeats every
     /// ``isolationReportInterval``.
     package var isolationLimit: Duration = .seconds(5)
     package var isolationReportInterval: Duration = .seconds(60)
-    /// The maximum of the local health score. Probe intervals grow up to this + 1 times (Lifeguard §4.1: S).
+    /// The maximum of the local health score. Probe intervals grow by a factor of up to `healthMaximum` + 1 (Lifeguard
+    /// §4.1: S).
     package var healthMaximum = 8
-    /// If a wakeup is later than this, the process was stalled, and its timers are moved instead of expiring.
+    /// If a wakeup is late by more than this duration, the process counts as stalled. Its timers are then postponed
+    /// rather than fired.
     package var stallTolerance: Duration = .milliseconds(250)
     /// The maximum number of members, including those that have left. Further members are counted and ignored.
     package var maximumMembers = 1_024

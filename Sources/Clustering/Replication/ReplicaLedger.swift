@@ -1,17 +1,17 @@
 import Model
 
-/// The node's sequencer, as replication uses it.
+/// What replication can ask the node's sequencer to do.
 package protocol ReplicaLedger: AnyObject {
-    /// The current run of this node.
+    /// This node's current origin.
     var origin: Origin { get }
 
     /// Sequences records from peers in this order. Returns whether each record was accepted, and the last local
     /// sequence number.
     ///
-    /// - Parameter isSyncDeferred: whether no publisher waits for the records to be synced.
+    /// - Parameter isSyncDeferred: whether the sync can be delayed, because no publisher is waiting for it.
     func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64)
 
-    /// Skips positions that no longer exist. Returns false if they do not follow what this node has.
+    /// Skips positions that no longer exist. Returns false if they do not directly follow this node's last position.
     func skip(_ run: AbsentRun) -> Bool
 
     /// Sets the last known offsets of peers' partitions in memory topics. Earlier messages that are missing count as

@@ -32,8 +32,8 @@ extension Replication {
 
     /// Processes the items of a frame in order.
     ///
-    /// - Returns: the last local sequence number of its records (0 if it has none), and the last positions of the
-    ///   peer's own records that were refused because earlier records are missing.
+    /// - Returns: the last local sequence number of the frame's records (0 if it has none), and the last positions of
+    ///   the peer's own records that were refused because earlier records are missing.
     @discardableResult
     private mutating func applyItems(
         _ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn
@@ -66,7 +66,7 @@ extension Replication {
     ///
     /// If earlier records of the peer's own journals are missing, the peer's push to this node restarts.
     ///
-    /// - Returns: the last refused position in each journal of the peer's current run.
+    /// - Returns: the last refused position in each journal of the peer's current epoch.
     private mutating func note(
         _ records: [Record], _ taken: [Bool], on index: LaneIndex, in turn: inout ReplicationTurn
     ) -> [Slot: UInt64] {
@@ -148,7 +148,7 @@ extension Replication {
         case .fetched(let place):
             if gaps.fetched(place, from: peer, in: &turn) { fetchNext(from: peer, in: &turn) }
         // Ignore peers that membership does not consider alive. Their death would never be reported, so their clients
-        // would stay.
+        // would appear present forever.
         case .presence(let base, let changes):
             if living.contains(peer) { report(presence.merge(changes, base: base, from: peer), in: &turn) }
         case .presenceSet(let version, let isFirst, let isLast, let entries):
@@ -159,12 +159,11 @@ extension Replication {
         case .repair(let run): lanes[index].reads.repair(run)
         case .repaired(let run): repairs.answered(run, by: peer)
         case .clock(let time): turn.ledger.learn(time, of: peer)
-        case .deferSync: break  // It was applied to the records before it.
+        case .deferSync: break  // Already applied to the preceding records.
         }
     }
 
-    /// Sends the time on this node's clock, so that the peer has it before it receives records with times from this
-    /// clock.
+    /// Sends this node's clock reading, so that it reaches the peer before any records timestamped by this clock.
     private mutating func sendClock(on index: LaneIndex, in turn: inout ReplicationTurn) {
         guard lanes[index].version >= WireVersions.clocks,
             lanes[index].acceptsItems(settings)
@@ -175,7 +174,7 @@ extension Replication {
 
     // MARK: Memory topics
 
-    /// Requests the missing messages of a peer's partition, which continues up to `offset`.
+    /// Requests the missing messages of a peer's partition, which has messages up to `offset`.
     private mutating func noteGap(
         _ place: MemoryPartition, through offset: UInt64, _ record: Record?, on index: LaneIndex, in turn: inout ReplicationTurn
     ) {
@@ -183,10 +182,10 @@ extension Replication {
         fetchNext(from: lanes[index].peer, in: &turn)
     }
 
-    /// Processes the high watermarks of topics that a peer forwards from now on.
+    /// Processes the high watermarks of topics that a peer has just started forwarding.
     ///
-    /// If the peer forwarded a topic before, earlier messages are missing. Otherwise they were published before the
-    /// first subscriber came, and this node does not need them.
+    /// If the peer was already forwarding a topic, any earlier messages that this node lacks are a gap. Otherwise, they
+    /// predate the first subscriber, and this node does not need them.
     private mutating func applyHighWatermarks(_ marks: [HighWatermark], on index: LaneIndex, in turn: inout ReplicationTurn) {
         var fresh: [HighWatermark] = []
         for mark in marks {
@@ -209,8 +208,8 @@ extension Replication {
         lanes[index].append(.fetch(fetch.place, after: fetch.after))
     }
 
-    /// Applies a change of a peer's interest. Replies with the last offsets of the topics that the peer gets from now
-    /// on.
+    /// Applies a change of a peer's interest. Replies with the last offsets of the topics that this node now starts
+    /// forwarding to the peer.
     private mutating func applyInterest(
         base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter], on index: LaneIndex,
         ledger: any ReplicaLedger
@@ -227,7 +226,7 @@ extension Replication {
 }
 
 extension Record {
-    /// The partition that the record belongs to; nil if it is not of a memory topic.
+    /// The partition that the record belongs to; nil if the record is not from a memory topic.
     fileprivate var memoryPlace: MemoryPartition? {
         guard position == 0, let message else { return nil }
         return MemoryPartition(topic: message.topic, partition: partition(of: message))

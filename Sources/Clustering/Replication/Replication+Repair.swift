@@ -9,8 +9,8 @@ extension Replication {
         return hashes.reduce(0) { ($0 &* 31) &+ $1 }
     }
 
-    /// Whether an origin pushes its records itself: it is this process, or the current run of a peer that was heard
-    /// recently.
+    /// Whether an origin pushes its records itself: it is this process, or the current process of a peer that was heard
+    /// from recently.
     private func isPushed(_ origin: Origin, at now: MonotonicTime) -> Bool {
         if origin == own { return true }
         guard let index = index(of: origin.node) else { return false }
@@ -54,7 +54,7 @@ extension Replication {
         if !recovered.isEmpty { restore(recovered, in: &turn) }
         let others = possibleHolders(turn.ledger)
         let outcomes = repairs.removeCompleted(
-            // A node that must join others and has not met any does not know which nodes to ask.
+            // A node that is configured to join a cluster but has not met a peer yet does not know which nodes to ask.
             holders: others.isEmpty && settings.minimumMembers > 1 ? nil : others,
             reachable: others.filter { index(of: $0).map { canRepair(lanes[$0]) } ?? false },
             timeout: settings.repairReportDelay, at: turn.now)

@@ -41,8 +41,8 @@ extension Replication {
         }
     }
 
-    /// Opens a new connection to a peer. After a long network partition, TCP would use the old connection again only
-    /// after an equally long pause.
+    /// Opens a new connection to a peer. After a long network partition, TCP's retransmission backoff would leave the
+    /// old connection idle for about as long again.
     mutating func reconnect(_ index: LaneIndex, in turn: inout ReplicationTurn) {
         lanes[index].reconnected(at: turn.now)
         turn.effects.append(.cycle(lanes[index].peer))
@@ -124,9 +124,9 @@ extension Replication {
 
     /// Sends a peer message to a peer's event loop.
     ///
-    /// Peer messages arrive in order and exactly once, as long as both processes live and consider each other alive. A
-    /// peer message that cannot be sent returns to its sender with `peerMessageReturned`. If the peer becomes unreachable, peer messages
-    /// return according to their ``ReturnPolicy``.
+    /// Peer messages arrive in order and exactly once, as long as both processes are running and consider each other
+    /// alive. A peer message that cannot be sent returns to its sender with `peerMessageReturned`. If the peer becomes
+    /// unreachable, peer messages return according to their ``ReturnPolicy``.
     package mutating func route(_ envelope: Envelope, in turn: inout ReplicationTurn) {
         guard let index = index(of: envelope.node), lanes[index].isReachable,
             lanes[index].version >= envelope.needs,
@@ -137,7 +137,7 @@ extension Replication {
         flush(in: &turn)
     }
 
-    /// The maximum size of a peer message's item, without the peer message itself, in bytes.
+    /// The maximum overhead of wrapping a peer message in an item, in bytes.
     private static let envelopeOverhead = 21
 
     /// Returns peer messages to their senders if the peer has not confirmed them and their ``ReturnPolicy`` allows it.
@@ -198,7 +198,7 @@ extension Replication {
         flush(in: &turn)
     }
 
-    /// Notes that a read has failed. It is repeated later.
+    /// Notes that a read has failed. The read is retried later.
     package mutating func unreadable(_ purpose: ReadPurpose) {
         switch purpose {
         case .push(let peer, let boot):

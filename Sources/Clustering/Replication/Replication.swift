@@ -9,7 +9,7 @@ package struct Replication {
     let own: Origin
     var lanes = Lanes()
     var syncedRecords: SyncedRecords
-    /// This node's newest own records.
+    /// The newest records that this node has written.
     private(set) var tail: RecordTail
     var pulls = RecordPulls()
     var repairs = RepairRequests()
@@ -32,8 +32,8 @@ package struct Replication {
     package internal(set) var counters = ReplicationCounters()
 
     /// - Parameters:
-    ///   - vector: the last position of every journal in the log at the start. All of them are synced.
-    ///   - sequence: the last local sequence number in the log at the start.
+    ///   - vector: the last position of every journal in the log at startup. All of them are synced.
+    ///   - sequence: the last local sequence number in the log at startup.
     package init(settings: ReplicationSettings, own: Origin, vector: VersionVector, sequence: UInt64, members: Int) {
         self.settings = settings
         self.own = own
@@ -47,7 +47,8 @@ package struct Replication {
 
     // MARK: Peers
 
-    /// Reports an open session with a peer's process. If this process had a session before, its lane continues.
+    /// Reports an open session with a peer's process. If there was an earlier session with that process, the existing
+    /// lane is reused.
     ///
     /// - Parameter version: the version of the lane format that both nodes use.
     package mutating func opened(
@@ -98,8 +99,8 @@ package struct Replication {
         peersVersion += 1
         guard let index = index(of: peer) else { return }
         if !isReachable {
-            // Return peer messages before reporting the presence changes. So event loops get them back before they learn that
-            // the receivers are gone.
+            // Return peer messages before reporting the presence changes, so that event loops get the messages back
+            // before they learn that the receivers are gone.
             returnUndeliverable(of: index, in: &turn)
             report(presence.drop(peer), in: &turn)
         }
@@ -135,7 +136,7 @@ package struct Replication {
 
     // MARK: Announcements
 
-    /// Applies changes of what the event loops' subscribers need. Each change is answered with `interestConfirmed`.
+    /// Applies the event loops' interest changes. Each change is answered with `interestConfirmed`.
     package mutating func interested(_ changes: [InterestChange], in turn: inout ReplicationTurn) {
         if let change = interests.apply(changes) {
             for index in lanes.indices { lanes[index].told.announce(change) }
@@ -212,8 +213,8 @@ package struct Replication {
         flush(in: &turn)
     }
 
-    /// Notes which peers answer. If a peer does not, returns its peer messages to their senders, so that other nodes can do
-    /// them.
+    /// Tracks which peers are responding. Messages for a silent peer are returned to their senders, so that the work
+    /// can go to other nodes.
     private mutating func noteSilentLanes(in turn: inout ReplicationTurn) {
         for index in lanes.indices {
             let isSilent = lanes[index].silence(at: turn.now) >= settings.silenceLimit
@@ -239,7 +240,7 @@ package struct Replication {
         if hasNews, endedRuns.update(lastEndedRuns, through: syncedRecords.through) { peersVersion += 1 }
     }
 
-    /// The newest ended run of each node, among the runs of which this node has synced records.
+    /// The newest ended run of each node, considering only runs from which this node has synced records.
     private var lastEndedRuns: [NodeID: Epoch] {
         var runs: [NodeID: [Epoch]] = [:]
         for origin in syncedRecords.vector.origins { runs[origin.node, default: []].append(origin.epoch) }
@@ -256,7 +257,8 @@ package struct Replication {
         return ended
     }
 
-    /// Reports living members that have exchanged no frames with this node for a long time, and those that do so again.
+    /// Reports living members that have exchanged no frames with this node for a long time, and those whose lanes have
+    /// recovered.
     private mutating func watchLanes(in turn: inout ReplicationTurn) {
         watch.keep(living)
         for peer in living.sorted() where !departed.contains(peer) {
@@ -269,7 +271,7 @@ package struct Replication {
         }
     }
 
-    /// Counts on how many nodes this node's records are synced.
+    /// Counts how many nodes have synced this node's records.
     mutating func countReplicas(in turn: inout ReplicationTurn) {
         let peers = lanes.map { (node: $0.peer, through: $0.window.ownDurable) }
         if let through = replicated.count(own: syncedRecords.through, peers: peers) {
@@ -279,7 +281,7 @@ package struct Replication {
 
     // MARK: Status
 
-    /// When ``advance(in:)`` must be called next. Calls of other methods do not replace it.
+    /// When ``advance(in:)`` must be called next. Calling other methods is no substitute for that call.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
         lanes.isEmpty ? .distantFuture : lastAdvance + settings.pulseInterval / 2
     }
@@ -307,7 +309,7 @@ package struct Replication {
             unreceivedBytes: window.unreceivedBytes)
     }
 
-    /// The size of a peer's memory-topic records that wait for earlier ones, in bytes.
+    /// The size of the buffered out-of-order records from a peer's memory topics, in bytes.
     package func earlyBytes(of peer: NodeID) -> Int { gaps.earlyBytes(of: peer) }
 
     /// How many subscribers a topic has on reachable peers.

@@ -8,11 +8,11 @@ package enum ReplicationEffect: Sendable {
     case read(ReadPurpose, JournalRead)
     /// Read the ring buffer of a memory topic for a peer, and pass the result to ``Replication/ring(_:for:boot:in:)``.
     case readRing(NodeID, boot: Boot, RingRead)
-    /// Write records that the log had lost to their original positions.
+    /// Restore recovered records to their original positions in the log.
     case repair([Record])
     /// Report to the log the result of requesting a damaged range from other nodes.
     case resolve(AbsentRun, RepairOutcome)
-    /// All own records up to this local sequence number are on enough nodes to count as `replicated`.
+    /// All of this node's records up to this local sequence number are on enough nodes to count as `replicated`.
     case replicated(through: UInt64)
     /// Every reachable member has confirmed the announcement that this event loop is waiting for.
     case interestConfirmed(loop: Int, id: UInt64)
@@ -20,7 +20,8 @@ package enum ReplicationEffect: Sendable {
     case presence([PresenceShift])
     /// Pass a peer message from a peer to the event loop with this number.
     case peerMessage(loop: Int, [UInt8], from: NodeID)
-    /// Return a peer message to its event loop, because the peer is unreachable or too many peer messages wait for it.
+    /// Return a peer message to its event loop, because the peer is unreachable or too many peer messages are queued
+    /// for it.
     case peerMessageReturned(Envelope)
     /// Open a new connection to the peer, because the lane has been silent for too long.
     case cycle(NodeID)
@@ -34,7 +35,7 @@ package enum ReplicationEffect: Sendable {
     case outdated(NodeID, version: UInt8)
     /// An item of this size does not fit into any frame, so it was not sent to the peer.
     case oversized(NodeID, bytes: Int)
-    /// A frame from the peer could not be decoded. It has changed nothing.
+    /// A frame from the peer could not be decoded. It was ignored.
     case malformed(FormatError, from: NodeID)
 }
 
@@ -53,7 +54,7 @@ package struct ReplicationCounters: Equatable, Sendable {
     package internal(set) var framesSent: UInt64 = 0
     package internal(set) var framesResent: UInt64 = 0
     package internal(set) var framesReceived: UInt64 = 0
-    /// Frames that arrived twice or too early.
+    /// Frames that arrived twice or out of order.
     package internal(set) var framesOutOfOrder: UInt64 = 0
     package internal(set) var framesMalformed: UInt64 = 0
     package internal(set) var recordsReceived: UInt64 = 0

@@ -3,17 +3,17 @@ import Model
 /// Decides which schedules this node fires now.
 ///
 /// Each schedule is fired by one living member: the first one in the rendezvous order of the schedule's id. So all
-/// nodes agree without communicating. During a partition, or until a crash is detected, two nodes may fire the same
-/// schedule. Both then publish with the same message id, and the history keeps only one message.
+/// nodes agree without communicating. During a network partition, or until a crash is detected, two nodes may fire the
+/// same schedule. Both then publish with the same message id, and the history keeps only one message.
 ///
 /// A node that takes over a schedule also fires what was due in the last ``makeUp``, because the previous node may have
 /// crashed before it did so. Older firings are skipped.
 ///
-/// If a firing is due while earlier ones of the same schedule are still running, a message is published later, but a
-/// query is skipped. So a slow query does not pile up.
+/// If a firing is due while an earlier firing of the same schedule is still running, a publish is postponed and a query
+/// is skipped. This keeps slow queries from piling up.
 package struct Scheduler {
-    /// How late a firing may be: 30 s. This is well above the time to detect a crash, and well below the time for which
-    /// duplicates are detected.
+    /// How late a firing may be: 30 s. This is well above the time to detect a crash, and well below the deduplication
+    /// window.
     package static let makeUp: Duration = .seconds(30)
 
     private let own: NodeID
@@ -90,7 +90,7 @@ package struct Scheduler {
 }
 
 extension Schedule.Action {
-    /// Whether a firing is done later if the previous one was still running, or if it failed temporarily.
+    /// Whether a firing is retried later if the previous one was still running, or if it failed temporarily.
     package var isMadeUpFor: Bool {
         switch self {
         case .publish: true

@@ -2,8 +2,9 @@ import Broker
 
 /// A test endpoint for conformance suites that echoes every message.
 ///
-/// Every message takes the way of a normal request: it goes to the shard as a `ping`, with the message as the request's
-/// id. The reply has the same id, which is sent back. Text is answered with text, and binary with binary, in order.
+/// Every message follows the same path as a normal request: it goes to the shard as a `ping`, with the message as the
+/// request's id. The reply carries that id, and the conversation sends the id back to the client. Text is answered with
+/// text, and binary with binary, in order.
 package final class EchoConversation: TranslatingDialect {
     /// The size limit of a message: 16 MiB, the largest that Autobahn's fuzzing client sends.
     package static let messageLimit = 16 << 20

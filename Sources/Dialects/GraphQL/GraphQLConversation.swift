@@ -11,7 +11,7 @@ import Model
 /// The subprotocol's specification does not define these details:
 /// - The server closes connections with a missing or unknown subprotocol (4406), and those that send a binary message
 ///   (4400).
-/// - If a subscription's topic is deleted or may no longer be read, the client receives an `error`.
+/// - If a subscription's topic is deleted or the client loses read permission, the client receives an `error`.
 /// - Lost messages are reported by a `next` with the error `GAP`. The subscription continues.
 /// - Warnings about an expiring token or an exceeded rate limit are in the `payload` of a `ping`.
 package final class GraphQLConversation: Dialect {
@@ -44,8 +44,8 @@ package final class GraphQLConversation: Dialect {
 
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
-    /// Allows all types of messages, because the subprotocol has its own close codes for messages before
-    /// `connection_ack`. No document is parsed before that.
+    /// Allows every message type, because the subprotocol defines its own close codes for messages sent before
+    /// `connection_ack`. No document is parsed until the server has sent `connection_ack`.
     private static let gate = AuthenticationGate(
         key: "type", allowed: ["connection_init", "ping", "pong", "subscribe", "complete"])
 
@@ -191,8 +191,8 @@ package final class GraphQLConversation: Dialect {
         return [.send(operation.notice("subscribed") { GraphQLMessage.cursors(cursors, to: &$0) })]
     }
 
-    /// Returns the steps for a reply to a subscription to presence. Once it is active, the current members are
-    /// requested.
+    /// Returns the steps for a reply to a presence subscription. Once the subscription is active, requests the current
+    /// topic members.
     ///
     /// Returns `nil` for other subscriptions.
     private func presenceSteps(_ reply: Reply, _ id: String) -> [DialectStep]? {
@@ -213,7 +213,7 @@ package final class GraphQLConversation: Dialect {
         case .presence(let event): return [.send(operation.update(GraphQLPresence(event)))]
         case .presenceCount(let topic, let count):
             return [.send(operation.update(GraphQLPresence(topic, count: count)))]
-        // A subscription to presence receives no messages, so it cannot miss any.
+        // A presence subscription receives no messages, so it cannot miss any.
         case .gap where operation.presenceTopic != nil, .cursor where operation.presenceTopic != nil: return []
         case .gap(let topic, let gap): return [.send(operation.gap(topic, gap))]
         case .cursor(let topic, let cursor):

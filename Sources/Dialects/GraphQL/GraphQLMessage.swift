@@ -5,7 +5,7 @@ import Model
 enum GraphQLMessage {
     /// `token` comes from `authorization`; `nil` for none.
     case initialise(token: String?)
-    /// The payload as JSON, which the pong repeats.
+    /// The payload as JSON, which the pong echoes.
     case ping([UInt8]?)
     case pong
     case subscribe(id: String, payload: JSONView)
@@ -62,7 +62,7 @@ enum GraphQLMessage {
         return text
     }
 
-    // MARK: The server's
+    // MARK: Server messages
 
     private static func text(_ type: StaticString, id: String?, _ body: (inout JSONWriter) -> Void) -> [UInt8] {
         var writer = JSONWriter()
@@ -120,7 +120,7 @@ enum GraphQLMessage {
         return Array(#"{"id":"#.utf8) + writer.bytes + Array(#","type":"next","payload":"#.utf8)
     }
 
-    /// Encodes a `next` message without an event: its field is null.
+    /// Encodes a `next` message that carries no event, so the subscription's field is null.
     static func nextWithoutEvent(
         _ id: String, _ key: String, errors: [GraphQLError], _ body: (inout JSONWriter) -> Void
     ) -> [UInt8] {

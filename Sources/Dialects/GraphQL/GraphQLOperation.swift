@@ -9,7 +9,7 @@ struct GraphQLOperation {
     let number: UInt32
     /// The command that starts a subscription; `nil` for a query or mutation.
     let source: Command?
-    /// Whether the client wants to receive the subscription's positions.
+    /// Whether the client wants to receive the subscription's cursors.
     let wantsNotices: Bool
     private let plan: GraphQLPlan
     private var execution: GraphQLExecution
@@ -40,7 +40,7 @@ struct GraphQLOperation {
 
     var branch: BranchID { BranchID(rawValue: number) }
 
-    /// The topic of a subscription to presence; `nil` for other operations.
+    /// The topic of a presence subscription; `nil` for other operations.
     var presenceTopic: TopicName? {
         guard case .subscribe(let subscribe)? = source, subscribe.presence == .observer else { return nil }
         return subscribe.filters.first?.exact
@@ -66,7 +66,7 @@ struct GraphQLOperation {
         return outcome
     }
 
-    /// Adds a reply. Returns whether it was the last missing one.
+    /// Adds a reply. Returns whether it was the last outstanding reply.
     mutating func answer(_ index: Int, _ reply: Reply) -> Bool {
         guard pending.indices.contains(index) else { return false }
         execution.addReply(pending[index].path, reply)
@@ -117,7 +117,7 @@ struct GraphQLOperation {
         return GraphQLMessage.nextWithoutEvent(id, responseKey, errors: [error]) { _ in }
     }
 
-    /// Encodes a message without an event. `extensions` has one member, which `body` writes.
+    /// Encodes a message without an event. `extensions` has one field, which `body` writes.
     func notice(_ name: StaticString, _ body: (inout JSONWriter) -> Void) -> [UInt8] {
         GraphQLMessage.nextWithoutEvent(id, responseKey, errors: []) { writer in
             writer.key("extensions")

@@ -116,8 +116,9 @@ struct LensesAnswer {
 
     /// Writes `key` and `value`.
     ///
-    /// `key` is the message's key if `*` selected exactly one. `value` is the message itself if it is the only column.
-    /// Otherwise it is an object with one member per column, and the fields of whole messages are its members too.
+    /// `key` is written if `*` selected exactly one message key. If a whole message is the only column, `value` is that
+    /// message. Otherwise `value` is an object with one field per column; a column that holds a whole message is
+    /// flattened into that object.
     private func values(_ row: QueryRow, _ columns: [QueryColumn], to writer: inout JSONWriter) {
         let keys = columns.indices.filter { columns[$0].role == .key }
         if keys.count == 1, row.values[keys[0]] != .null {
@@ -151,7 +152,7 @@ struct LensesAnswer {
     /// Returns the name, with a number appended if another column already has it.
     ///
     /// - Parameter names: the names used so far, each with the last number appended to it. This keeps the search short
-    ///   if a message has thousands of equal names.
+    ///   if a message has thousands of fields with the same name.
     private static func unique(_ name: String, _ taken: Set<String>, _ names: inout [String: Int]) -> String {
         var (unique, number) = (name, names[name] ?? 0)
         while taken.contains(unique) || names[unique] != nil {

@@ -4,8 +4,8 @@ import Model
 
 /// One query in the protocol of Lenses' SQL endpoint (`ws/v2/sql/execute`).
 ///
-/// The client sends `{sql, live?, stats?}`. The server sends `METADATA`, `RECORD`s, `STATS` or `HEARTBEAT` in between,
-/// and `END`. Then it closes the connection.
+/// The client sends `{sql, live?, stats?}`. The server sends `METADATA`, then `RECORD`s interleaved with `STATS` or
+/// `HEARTBEAT`, and finally `END`. Then it closes the connection.
 ///
 /// Lenses' documentation does not define these details:
 /// - A connection runs one query. Every further message is answered with `ERROR`.
@@ -18,7 +18,7 @@ import Model
 package final class LensesConversation: TranslatingDialect {
     /// How long a query may be silent before the server sends a heartbeat.
     private static let heartbeat: Duration = .seconds(10)
-    /// The shortest interval of `STATS` in milliseconds.
+    /// The minimum interval between `STATS` messages, in milliseconds.
     static let shortestStats: Int64 = 100
 
     package let encoding = EventEncoding.none

@@ -6,7 +6,7 @@ struct LensesSettings: Equatable {
     var limits = QueryLimits()
     /// `live.aggs`: whether a live query with aggregates sends new results as messages arrive.
     var repeatsAggregates = true
-    /// `format.timestamp`: whether timestamps in metadata are texts. If false, they are milliseconds since 1970.
+    /// `format.timestamp`: whether timestamps in metadata are strings. If false, they are milliseconds since 1970.
     var formatsTimestamps = true
     /// `show.bad.records`. Has no effect, because all messages are valid JSON.
     var showsBadRecords = true
@@ -64,7 +64,8 @@ struct LensesSettings: Equatable {
         ("kb", 1 << 10), ("mb", 1 << 20), ("gb", 1 << 30), ("k", 1 << 10), ("m", 1 << 20), ("g", 1 << 30), ("b", 1),
     ]
 
-    /// The highest value of a limit. In milliseconds, it is about 35 years, which fits into 64 bits as nanoseconds.
+    /// The largest value allowed for a limit. As milliseconds, this is about 35 years, which still fits in 64 bits when
+    /// converted to nanoseconds.
     private static let limit: Int64 = 1 << 40 - 1
 
     private static func number(

@@ -49,14 +49,14 @@ struct LiveAttributes {
         return time
     }
 
-    /// Returns the texts of `topicName` or its aliases `topic` and `name`: `"a"`, `"a,b,c"` or `["a", "b"]`. Throws if
+    /// Returns the names in `topicName` or its aliases `topic` and `name`: `"a"`, `"a,b,c"` or `["a", "b"]`. Throws if
     /// there are more than `limit`.
     func topicTexts(upTo limit: Int = Self.topicLimit) throws(Refusal) -> [String] {
         let fields = try LiveFields(view, "topicName", "topic", "name")
         return try topicTexts([fields[0], fields[1], fields[2]], upTo: limit)
     }
 
-    /// The same, for the values of the three keys.
+    /// Like ``topicTexts(upTo:)``, but takes the values of the three keys, already looked up.
     private func topicTexts(_ spellings: [JSONView?], upTo limit: Int) throws(Refusal) -> [String] {
         let given = spellings.compactMap { $0 }.filter { !$0.isNull }
         guard let value = given.first else {
@@ -88,9 +88,9 @@ struct LiveAttributes {
     /// Returns all topics that the message names. Throws if there are more than ``topicLimit``.
     func topics() throws(Refusal) -> [TopicName] { try topics(of: try topicTexts()) }
 
-    /// The same, for the values of `topicName`, `topic` and `name`.
+    /// Like ``topics()``, but takes the values of `topicName`, `topic` and `name`, already looked up.
     func topics(_ topicName: JSONView?, _ topic: JSONView?, _ name: JSONView?) throws(Refusal) -> [TopicName] {
-        // The fast path: nearly every publish names one topic with one key.
+        // The fast path: nearly every publish names a single topic in `topicName`.
         if topic == nil, name == nil, let text = topicName?.string, !text.utf8.contains(UInt8(ascii: ",")) {
             return [try Self.topic(text)]
         }
@@ -110,10 +110,10 @@ struct LiveAttributes {
         return filters
     }
 
-    /// The most topics in one message, except in `subscribe` and `unsubscribe`.
+    /// The maximum number of topics in one message, except in `subscribe` and `unsubscribe`.
     static let topicLimit = 100
-    /// The most topics and wildcards in one `subscribe` or `unsubscribe`. It equals the default limit of subscriptions
-    /// per connection. Clients with a higher limit need several messages.
+    /// The maximum number of topics and wildcards in one `subscribe` or `unsubscribe`. It equals the default limit of
+    /// subscriptions per connection. Clients with a higher limit need several messages.
     static let filterLimit = 10_000
 
     static func topic(_ text: String) throws(Refusal) -> TopicName {

@@ -2,27 +2,28 @@ import Broker
 import JSON
 import Model
 
-/// The batches of one conversation that still wait for responses.
+/// A conversation's pending batches: those with outstanding responses.
 struct LiveBatches {
-    /// The most requests in a batch.
+    /// The maximum number of requests in a batch.
     static let limit = 1_000
-    /// The most incomplete batches of a conversation.
+    /// The maximum number of incomplete batches per conversation.
     static let openLimit = 64
-    /// The most bytes of responses that a conversation holds back. A batch is answered when all its requests are.
+    /// The maximum total size of a conversation's buffered responses, in bytes. Responses are buffered until every
+    /// request in their batch has been answered.
     static let byteLimit = 16 << 20
 
     private var batches: [UInt32: Batch] = [:]
-    /// The batch and the index in it that a request's number stands for.
+    /// Maps a request's number to its batch and its index in that batch.
     private var requests: [UInt32: (batch: UInt32, index: Int)] = [:]
     private var lastNumber: UInt32 = 0
-    /// The total size of the responses that are held back.
+    /// The total size of the buffered responses.
     private var bytes = 0
 
     private struct Batch {
         let reference: RequestReference
         /// The responses to each request, in the order of the requests.
         var responses: [[[UInt8]]]
-        /// How many responses are missing for each request.
+        /// How many responses are outstanding for each request.
         var missing: [Int]
         var waiting: Int
         var bytes = 0
@@ -62,7 +63,7 @@ struct LiveBatches {
         }
     }
 
-    /// Stores a response. Returns the response to the whole batch if this was the last one.
+    /// Stores a response. Returns the response to the whole batch if no more responses are outstanding.
     mutating func addResponse(_ text: [UInt8], to request: UInt32) -> [UInt8]? {
         guard let (number, index) = requests[request], var batch = batches.removeValue(forKey: number) else {
             return nil

@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// Parses messages into commands. Accepts all names of methods and attributes that existing clients use.
+/// Parses messages into commands. Accepts every method and attribute name that existing clients use.
 package enum LiveCommands {
     /// Returns the message's command, or one command for each topic that it names.
     static func commands(in message: LiveMessage) throws(Refusal) -> [Command] {
@@ -185,7 +185,7 @@ package enum LiveCommands {
         }
     }
 
-    /// Returns the position of the message whose id is in `before`.
+    /// Returns the timestamp and origin encoded in the message id passed as `before`.
     package static func messagePosition(_ id: String) throws(Refusal) -> Stamp {
         guard let position = MessageIdentifier.stamp(id) else {
             throw .invalidMessage(
@@ -217,7 +217,7 @@ package enum LiveCommands {
     private static let maskWords =
         "a bit mask, 0 to \(PermissionMask.allBits): guest 0-6, owner 7-13, group 14-20 "
         + "over Peek, Read, Create, Update, Delete, Execute, Refer"
-    /// The most entries in `filters`.
+    /// The maximum number of entries in `filters`.
     private static let conditionLimit = 64
     /// The longest time to live: 100 years.
     static let millisecondLimit: Int64 = 3_155_760_000_000

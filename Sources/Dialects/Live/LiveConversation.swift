@@ -4,14 +4,14 @@ import Model
 
 /// One client's conversation in the JSON protocol at `/live`: requests are `{"id"?, "method", "attributes"}`.
 ///
-/// The protocol's reference page describes the messages. These details are not on it:
+/// The protocol's reference page describes the messages. It omits these details:
 /// - Methods such as `get-topic`, `destroy-topic` and `publish` accept up to 100 topics and send one response for each.
 ///   `create-topic` accepts one.
 /// - If the node ends a subscription (the topic is deleted, or the client may no longer read it), it sends
 ///   `{"type":"unsubscribed","topic","error","code"}`.
 /// - Errors that belong to no request, such as an exceeded rate limit, are `{"type":"error","error","code"}`.
-/// - If the client must still authenticate, the session's data has `authenticateWithinMs`. Its first request must be
-///   `auth`, and it must wait for the response before it sends others.
+/// - If the client must still authenticate, the session's data has `authenticateWithinMs`. The client must send `auth`
+///   first, and wait for the response before it sends other requests.
 /// - The response to a message that is not a valid request has the method `""`.
 /// - In a batch every request is answered, so `ack: none` means `accepted`. A request for several topics adds one
 ///   response for each topic.
@@ -23,7 +23,8 @@ package final class LiveConversation: TranslatingDialect {
         case plain
         /// The message in base64, as a string. Clients of Daptin ask for it with `?encoding=base64`.
         case base64
-        /// Like `plain`, but events have no `id`, `timestamp` and `source`, and `event` only if it is not the default.
+        /// Like `plain`, but events omit `id`, `timestamp` and `source`. They also omit `event` if it has the default
+        /// value.
         case compact
     }
 
@@ -35,7 +36,7 @@ package final class LiveConversation: TranslatingDialect {
         }
     }
 
-    // Keeps only this part of the context, because idle connections have a conversation too.
+    // Stores only this part of the context to save memory: even an idle connection has a conversation.
     private let node: ConversationContext.Node
     private let variant: Variant
     private var batches = LiveBatches()
@@ -108,7 +109,7 @@ package final class LiveConversation: TranslatingDialect {
 }
 
 extension Command {
-    /// The same command, but a publish asks for an acknowledgement.
+    /// This command, changed to request an acknowledgement if it is a publish.
     fileprivate var acknowledged: Command {
         guard case .publish(var publish) = self, publish.acknowledgement == .none else { return self }
         publish.acknowledgement = .accepted

@@ -7,14 +7,14 @@ enum LiveCursors {
     /// Parses `since`: `"beginning"`, a cursor (an object or compact text), `{"last": n}`, `{"time": iso}`, or an
     /// object with a cursor for each topic.
     ///
-    /// A cursor's values are numbers, and the values of an object of topics are cursors. That is how the two are told
-    /// apart.
+    /// The two kinds of object differ in their values: a cursor contains numbers, and a per-topic object contains
+    /// cursors.
     static func since(_ attributes: LiveAttributes) throws(Refusal) -> Command.Since? {
         guard let value = try attributes.value("since") else { return nil }
         return try since(value)
     }
 
-    /// The same, for a value that was already looked up.
+    /// Parses a `since` value that was already looked up.
     static func since(_ value: JSONView) throws(Refusal) -> Command.Since {
         if value.isString("beginning") { return .start(.beginning) }
         if value.kind == .string { return .start(.cursor(try compact(value))) }

@@ -60,7 +60,7 @@ enum LiveEvents {
 
     /// Returns the value of `data`: the message as it was sent, or `{"type", "id", "attributes"}` for a row of a table.
     ///
-    /// If the row was deleted, `attributes` has its last value, or `{}` if the node no longer has it.
+    /// For a deleted row, `attributes` holds the row's last value, or `{}` if the node no longer stores that value.
     static func data(of message: Message) -> [UInt8] {
         guard message.row != nil, let key = message.key else { return message.payload }
         var writer = JSONWriter(reservingCapacity: message.payload.count + 96)

@@ -27,12 +27,12 @@ enum LiveGroups {
         guard let text = try attributes.string("ackId") else {
             throw .invalidMessage("\"ackId\" is missing; it must be the \"ackId\" of the event to acknowledge")
         }
-        // An invalid id becomes 0, which is refused like an id that was already acknowledged. So guessing reveals
-        // nothing.
+        // An invalid id becomes 0, which is refused like an id that was already acknowledged. A client therefore learns
+        // nothing by guessing ids.
         return .acknowledge(UInt64(text, radix: 36) ?? 0)
     }
 
-    /// Encodes an event with `group`. If the member must acknowledge it, it also has `attempt` and `ackId`.
+    /// Encodes an event with `group`. Adds `attempt` and `ackId` if the group member must acknowledge the event.
     static func text(_ work: DeliveryNotice, _ variant: LiveConversation.Variant) -> [UInt8] {
         guard let message = work.item.record.message else {
             preconditionFailure("only messages are delivered to groups")

@@ -145,7 +145,7 @@ enum LiveReplies {
         LiveCursors.write(page.cursor, to: &writer)
         writer.key("more")
         writer.bool(page.more)
-        // Messages that are damaged on this node, and that no other node has.
+        // Reports messages that are corrupt on this node and have no copy on another node.
         if !page.gaps.isEmpty {
             writer.key("gaps")
             writer.beginArray()

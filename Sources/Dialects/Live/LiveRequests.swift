@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// Reads and writes the messages of request and reply.
+/// Parses and encodes request-reply messages.
 enum LiveRequests {
     /// Parses `{"topicName", "message", "timeout"?}` into one request for each topic.
     static func requests(_ attributes: LiveAttributes) throws(Refusal) -> [Command] {
@@ -25,7 +25,8 @@ enum LiveRequests {
         guard let text = try attributes.string(fields[0], named: "replyTo") else {
             throw .invalidMessage("\"replyTo\" is missing; it must be the \"replyTo\" of the request to answer")
         }
-        // An invalid id becomes 0, which is refused like the id of a finished request. So guessing reveals nothing.
+        // An invalid id becomes 0, which is refused like the id of a finished request. A client therefore learns
+        // nothing by guessing ids.
         let number = UInt64(text, radix: 36) ?? 0
         var isLast = true
         if let done = fields[2], !done.isNull {

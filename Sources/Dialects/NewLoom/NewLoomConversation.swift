@@ -5,16 +5,16 @@ import Model
 /// One client's conversation in NewLoom's WebSocket API, at `/ws/chat/` or `/ws/streams/`.
 ///
 /// Chat `n` is the topic `chat/n`, and stream `n` is the topic `streams/n`. An id is one level of a topic name. When a
-/// client connects, it is subscribed to all chats or streams that it may read, including future ones. Messages that it
-/// sends before that are held back.
+/// client connects, it is subscribed to all chats or streams that it may read, including future ones. The client's
+/// messages are queued until that subscription is active.
 ///
 /// A message to a chat that does not exist creates the chat if the user may do so. Typing in such a chat is ignored.
 /// `message` and `status` are stored, and `status` is also the event's name. Typing is not stored.
 ///
 /// NewLoom's documentation does not define these details:
 /// - `status` has a `chat_id`.
-/// - If a message was published at another endpoint, its `content` is the message's `content` or `text`, or else the
-///   whole message. If its publisher is anonymous, `user` is the message's `name`.
+/// - For a message published at another endpoint, `content` comes from the payload's `content` or `text` field, or else
+///   is the whole payload. If the publisher is anonymous, `user` is the payload's `name`.
 /// - Other events are `{"type":"event","event","chat_id","data"}`. Lost messages are reported with `{"type":"gap",…}`.
 /// - Errors start with NewLoom's text, followed by the reason.
 /// - A client with an invalid token is accepted, receives a `connection_error`, and is disconnected (1008).
@@ -40,21 +40,21 @@ package final class NewLoomConversation: TranslatingDialect {
         }
     }
 
-    /// The most requests that are held back until the subscription is active.
+    /// The maximum number of requests queued until the subscription is active.
     static let heldLimit = 1_000
-    /// The size limit of these requests in total: 4 MiB.
+    /// The maximum total size of the queued requests: 4 MiB.
     static let heldByteLimit = 4 << 20
 
     package let encoding: EventEncoding
     private let endpoint: Endpoint
     /// Whether the subscription is active.
     private var isLive = false
-    /// Requests that wait for the subscription.
+    /// Requests queued until the subscription is active.
     private var held: [Request] = []
     private var heldBytes = 0
     /// Requests to make after the current reply.
     private var requestsToSend: [Request] = []
-    /// Messages that wait for a reply, by number.
+    /// Publishes awaiting a reply, by request number.
     private var messages: [UInt32: Command.Publish] = [:]
     private var lastNumber: UInt32 = 0
 
@@ -151,7 +151,7 @@ package final class NewLoomConversation: TranslatingDialect {
         if case .topicUnknown = refusal, reference.method == "typing" { return [] }
         guard let number = reference.batch else { return error }
         if reference.method == Self.creation {
-            // Another client has just created it.
+            // Another client has just created the topic.
             if case .topicExists = refusal { return [] }
             messages[number] = nil
             return error

@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// Encodes messages and typing in NewLoom's formats.
+/// Encodes messages and typing indicators in NewLoom's formats.
 enum NewLoomEvents {
     static func chat(_ item: Sequenced) -> [UInt8] {
         guard let message = item.record.message else { preconditionFailure("only messages are delivered") }
@@ -93,8 +93,8 @@ enum NewLoomEvents {
         }
     }
 
-    /// Returns the id of a chat or stream as the publisher wrote it. If the message has none, it is a number if
-    /// possible, else a string.
+    /// Returns the id of a chat or stream as the publisher wrote it. If the payload has no matching id, takes the id
+    /// from the topic name: as a number if possible, otherwise as a string.
     static func id(of topic: TopicName, _ endpoint: NewLoomConversation.Endpoint, in payload: JSONView?) -> [UInt8] {
         let level = String(topic.text.dropFirst(endpoint.level.utf8.count + 1))
         let number = Int64(level).flatMap { "\($0)" == level ? level : nil }
@@ -142,7 +142,7 @@ enum NewLoomEvents {
         message.publisher.isEmpty ? payload?["name"]?.string ?? "" : message.publisher
     }
 
-    /// Writes an object's members, except `type` and `stream_id`, which the envelope already has. Adds `time` if the
+    /// Writes an object's fields, except `type` and `stream_id`, which the envelope already has. Adds `time` if the
     /// object has no timestamp.
     private static func members(_ view: JSONView, adding time: String? = nil, to writer: inout JSONWriter) {
         guard view.kind == .object else { return writer.raw(view.bytes) }

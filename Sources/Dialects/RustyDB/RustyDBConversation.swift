@@ -6,7 +6,7 @@ import Model
 /// id?}`.
 ///
 /// Each subscription is a branch. Its id is the `id` of the `subscribe` message, and all its events have that id. The
-/// server confirms it once, when all its topics are subscribed.
+/// server sends one confirmation, after it has subscribed to all the requested topics.
 ///
 /// RustyDB's documentation does not define these details:
 /// - There is no greeting. A `pong` has the id of its `ping`.
@@ -211,7 +211,7 @@ package final class RustyDBConversation: Dialect {
         }
     }
 
-    /// Makes the endpoint's subscription once the client is authenticated.
+    /// Starts the endpoint's implicit subscription once the client is authenticated.
     private func presubscribe() -> [DialectStep] {
         guard case .figures = presubscription else { return [] }
         let branch: BranchID

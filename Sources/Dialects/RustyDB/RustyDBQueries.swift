@@ -3,11 +3,12 @@ import JSON
 
 /// The running queries of one conversation. Results are streamed in parts, sent as a whole, or collected for a batch.
 struct RustyDBQueries {
-    /// The most queries in a batch.
+    /// The maximum number of queries in a batch.
     static let batchLimit = 100
-    /// The most running queries of a conversation.
+    /// The maximum number of running queries per conversation.
     static let limit = 100
-    /// The most bytes of rows that a conversation buffers for all its queries: 16 MiB. Streaming queries buffer none.
+    /// The maximum number of bytes of rows that a conversation buffers for all its queries: 16 MiB. Streaming queries
+    /// buffer none.
     static let byteLimit = 16 << 20
 
     private var queries: [UInt32: Pending] = [:]
@@ -18,7 +19,7 @@ struct RustyDBQueries {
     private struct Pending {
         let id: [UInt8]?
         let isStreaming: Bool
-        /// The query's batch and its index in it.
+        /// The batch that contains the query, and the query's index in that batch.
         let batch: (number: UInt32, index: Int)?
         /// The rows received so far, each as JSON.
         var rows: [[UInt8]] = []
@@ -64,7 +65,7 @@ struct RustyDBQueries {
         }
     }
 
-    /// Whether a query with this client id is running.
+    /// Whether a query with this client-assigned id is running.
     func isRunning(_ id: [UInt8]) -> Bool { queries.values.contains { $0.id == id } }
 
     /// Adds a part of a result.

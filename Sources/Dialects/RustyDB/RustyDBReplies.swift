@@ -7,7 +7,7 @@ struct RustyDBReplies {
     /// Returns the current time, for `timestamp`.
     let clock: @Sendable () -> WallTime
 
-    /// Encodes a message. `body` writes the members of its payload.
+    /// Encodes a message. `body` writes the fields of its payload.
     func message(_ type: StaticString, id: [UInt8]?, _ body: (inout JSONWriter) -> Void) -> [UInt8] {
         envelope(type, id: id) { writer in
             writer.key("payload")
@@ -115,7 +115,7 @@ struct RustyDBReplies {
         writer.endArray()
     }
 
-    /// Encodes the confirmation of a subscription, with the position at which each topic starts.
+    /// Encodes the confirmation of a subscription, with the start cursor for each topic.
     func subscribed(_ topics: [TopicFilter], _ cursors: [(topic: TopicName, cursor: Cursor)], id: [UInt8]?) -> [UInt8] {
         data("subscribed", id: id) { writer in
             writer.key("topics")

@@ -21,7 +21,7 @@ enum RustyDBRequests {
             since: try LiveCursors.since(attributes))
     }
 
-    /// Parses `query`, a `SELECT`, and `params` into a live query. Returns `nil` for a subscription to topics.
+    /// Parses `query` (a `SELECT`) and `params` into a live query. Returns `nil` for a subscription to topics.
     static func liveQuery(_ payload: JSONView) throws(Refusal) -> Query? {
         let attributes = LiveAttributes(view: payload)
         guard let sql = try attributes.string("query") else { return nil }
@@ -111,9 +111,9 @@ enum RustyDBRequests {
         return found
     }
 
-    /// The most rows in one `data` message of a streaming query, and their approximate size in bytes.
+    /// The maximum number of rows in one `data` message of a streaming query, and their approximate size in bytes.
     private static let (chunkRows, chunkBytes) = (1_000, 1 << 20)
 
-    /// The most topics of one subscription.
+    /// The maximum number of topics per subscription.
     static let topicLimit = 100
 }

@@ -7,12 +7,12 @@ struct RustyDBSubscriptions {
     private var lastNumber: UInt32 = 0
 
     struct Subscription {
-        /// The client's id with its quotes, exactly as sent; `nil` for none.
+        /// The client-assigned id with its quotes, exactly as sent; `nil` for none.
         let id: [UInt8]?
         let topics: [TopicFilter]
-        /// How many of its topics are not subscribed yet.
+        /// The number of topics for which the subscription is still pending.
         var waiting: Int
-        /// The position at which each topic starts.
+        /// The start cursor for each topic.
         var cursors: [(topic: TopicName, cursor: Cursor)] = []
     }
 
@@ -31,10 +31,10 @@ struct RustyDBSubscriptions {
         return branch
     }
 
-    /// Whether a subscription has this client id.
+    /// Whether a subscription has this client-assigned id.
     func contains(_ id: [UInt8]) -> Bool { subscriptions.values.contains { $0.id == id } }
 
-    /// Records that a topic is subscribed. Returns the subscription if this was its last topic.
+    /// Records that the subscription to one topic is active. Returns the subscription if no more topics are pending.
     mutating func addCursors(
         _ branch: BranchID, _ cursors: [(topic: TopicName, cursor: Cursor)]
     ) -> Subscription? {

@@ -5,10 +5,10 @@ import Model
 /// A client that watches a collection: it receives a table's changes as change-stream documents.
 ///
 /// A change is a `data` message with the `status` `change`. Its `resumeToken` is the position after the change. To
-/// continue there, on any node, a client passes the token as `resume_token` in the URL. Without a token it receives
-/// only new changes. The client can send only `ping`.
+/// resume from that position on any node, a client passes the token as `resume_token` in the URL. Without a token, the
+/// client receives only new changes. The client can send only `ping`.
 package final class RustyDBWatchConversation: Dialect {
-    /// Each connection has its own tokens, so events are encoded for each connection.
+    /// Each connection has its own resume tokens, so events are encoded separately for each connection.
     package let encoding = EventEncoding.none
 
     private let replies: RustyDBReplies
@@ -57,7 +57,7 @@ package final class RustyDBWatchConversation: Dialect {
             // This request fails if the topic is a stream, which has no rows.
             var rows = Command.History(topic: topic, since: .beginning, limit: 1)
             rows.rowsOnly = true
-            // With a condition, each message is delivered to this connection separately.
+            // Adding a condition makes the broker deliver each message to this connection individually.
             let events = [RowEvent.create, .update, .delete].map(\.rawValue)
             return [
                 request("watch-table", .history(rows)),

@@ -11,12 +11,12 @@ import Model
 ///   at least one `query_progress`, and `query_result`. A result of more than 1,000 rows is sent as several
 ///   `result_chunk` and a `result_complete`. If a query fails, the server sends an `error` with its `query_id`.
 /// - `error` has the same `code` as at all other endpoints.
-/// - `subscribe` adds event types and `unsubscribe` removes some. Both are answered with the list of current event
+/// - `subscribe` adds event types and `unsubscribe` removes them. Both are answered with the list of current event
 ///   types.
 /// - An event's `data` is the published message. The fields `topic`, `id`, `partition`, `offset`, `timestamp` and
 ///   `user` are next to `data`.
 /// - `query_completed` reports only this connection's queries. Lost messages are reported with `gap`.
-/// - A `batch` contains messages or their texts. Each gets its own answer.
+/// - A `batch` contains messages, either as objects or as JSON strings. Each message is answered separately.
 package final class SQLatteConversation: Dialect {
     package let encoding = SQLatteEvents.encoding
 
@@ -25,7 +25,7 @@ package final class SQLatteConversation: Dialect {
     private var subscriptions = SQLatteSubscriptions()
     /// Whether the client still has to authenticate.
     private var mustAuthenticate = false
-    /// Queries that wait while the token in the first of them is verified.
+    /// Queries queued while the first query's token is being verified.
     private var waitingQueries: [SQLatteMessage] = []
 
     /// How often a running query reports its progress, even if it finds no rows.
@@ -37,7 +37,7 @@ package final class SQLatteConversation: Dialect {
 
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
-    /// `query` is allowed because the first one may contain the token.
+    /// `query` is allowed because the first query may contain the token.
     private static let gate = AuthenticationGate(key: "type", allowed: ["auth", "ping", "query"])
 
     // MARK: From the client
@@ -190,7 +190,7 @@ package final class SQLatteConversation: Dialect {
         }
     }
 
-    /// Runs the queries that waited for authentication.
+    /// Runs the queries that were queued during authentication.
     private func runWaitingQueries() -> [DialectStep] {
         defer { waitingQueries = [] }
         return waitingQueries.flatMap { message -> [DialectStep] in

@@ -39,11 +39,11 @@ struct SQLatteMessage {
     }
 }
 
-/// Parses the data of messages.
+/// Parses the `data` field of client messages.
 enum SQLatteRequests {
-    /// The most messages in a batch.
+    /// The maximum number of messages in a batch.
     static let batchLimit = 100
-    /// The most event types that a conversation subscribes to, and the size limit of their names in bytes.
+    /// The maximum number of event types that a conversation subscribes to, and the size limit of their names in bytes.
     static let (eventLimit, eventBytes) = (100, 256)
 
     /// Returns the token in `session_id`, or `nil` if it is missing.
@@ -94,7 +94,7 @@ enum SQLatteRequests {
         return names.unique
     }
 
-    /// Parses `messages`, an array of messages or of their texts.
+    /// Parses `messages`, an array in which each message is an object or a JSON string.
     static func batch(_ data: JSONView) throws(Refusal) -> [JSONView] {
         let attributes = LiveAttributes(view: data)
         guard let messages = try attributes.value("messages"), messages.kind == .array else {

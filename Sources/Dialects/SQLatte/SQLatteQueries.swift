@@ -4,7 +4,7 @@ import Model
 
 /// The running queries of one conversation. Turns their results into messages for the client.
 struct SQLatteQueries {
-    /// The most running queries of a conversation.
+    /// The maximum number of running queries per conversation.
     static let limit = 100
     /// Results with more rows are sent in chunks of this size.
     static let chunkRows = 1_000
@@ -21,7 +21,7 @@ struct SQLatteQueries {
         let started: WallTime
         /// The first part of the translator's reply. Later parts are ignored.
         var translation: [UInt8]?
-        /// Rows that were not sent yet, and their approximate size in bytes. At most one chunk after every call.
+        /// Unsent rows and their approximate size in bytes. At most one chunk stays buffered between calls.
         var buffered: [QueryRow] = []
         var bytes = 0
         var chunks: UInt64 = 0
@@ -123,11 +123,11 @@ extension SQLatteQueries {
         SQLatteReplies.message("query_start") { SQLatteReplies.strings([("query_id", id(number))], to: &$0) }
     }
 
-    /// A query that reads no messages reports 50 % after this time: 10 s.
+    /// A query that reads no messages reports 50 % progress after this time: 10 s.
     private static let halfTime: Int64 = 10_000
 
-    /// Returns the progress in percent, from the share of messages that were read. It stays below 100 until the end,
-    /// because a join may read messages several times.
+    /// Returns the progress as the percentage of messages read. It stays below 100 until the end, because a join may
+    /// read messages several times.
     ///
     /// The duration of a query that reads no messages is unknown. Its progress grows with time, more and more slowly.
     private static func percent(_ figures: QueryFigures) -> UInt64 {

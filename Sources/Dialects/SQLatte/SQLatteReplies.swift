@@ -10,7 +10,7 @@ enum SQLatteReplies {
         "query_result", "query_start", "result_chunk", "result_complete", "subscribed", "unsubscribed",
     ]
 
-    /// Encodes a message. `body` writes the members of its data.
+    /// Encodes a message. `body` writes the fields of its data.
     static func message(_ type: StaticString, _ body: (inout JSONWriter) -> Void = { _ in }) -> [UInt8] {
         var writer = JSONWriter(reservingCapacity: 256)
         writer.beginObject()
@@ -93,8 +93,8 @@ enum SQLatteReplies {
     }
 }
 
-/// Encodes events. Their type is the message's event name and their data is the message, as SQLatte's documentation
-/// shows it for `schedule_executed`.
+/// Encodes events. `type` is the message's event name and `data` is the message, following the `schedule_executed`
+/// example in SQLatte's documentation.
 enum SQLatteEvents {
     static let encoding = EventEncoding(id: 40) { item in
         guard let message = item.record.message else { preconditionFailure("only messages are delivered") }

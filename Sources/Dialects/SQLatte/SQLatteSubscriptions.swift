@@ -12,9 +12,9 @@ struct SQLatteSubscriptions {
     /// In the order in which the client subscribed.
     private(set) var events: [String] = []
     private var lastNumber: UInt32 = 0
-    /// Changes that wait for replies: how many replies are missing, and the message to send after the last one.
+    /// Pending subscription changes: the number of outstanding replies, and the message to send after the last reply.
     private var waiting: [UInt32: (missing: Int, text: [UInt8])] = [:]
-    /// The most changes that wait for replies.
+    /// The maximum number of pending subscription changes.
     private static let waitingLimit = 100
 
     var reportsCompletions: Bool { events.contains(Self.queryCompleted) }
@@ -68,7 +68,8 @@ struct SQLatteSubscriptions {
         }
     }
 
-    /// Handles the reply to a part of a change. Returns the message for the client after the last part.
+    /// Handles the reply to one command of a subscription change. After the last reply, returns the message for the
+    /// client.
     mutating func addReply(_ reply: Reply, to number: UInt32, _ method: String) -> [UInt8]? {
         guard var change = waiting[number] else { return nil }
         if case .refused(let refusal) = reply {

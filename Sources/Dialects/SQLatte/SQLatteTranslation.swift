@@ -43,7 +43,8 @@ enum SQLatteTranslation {
         return sql
     }
 
-    /// Returns an error message for users who do not know about topics.
+    /// Rewords a missing topic or responder as "no translator is connected", because SQLatte's users do not know about
+    /// topics.
     static func refusal(_ refusal: Refusal) -> Refusal {
         switch refusal {
         case .topicUnknown, .requestFailed(.nobody):

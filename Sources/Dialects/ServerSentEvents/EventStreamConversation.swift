@@ -2,13 +2,13 @@ import Broker
 import JSON
 import Model
 
-/// One client's stream of Server-Sent Events at `GET /events?topics=a,b` (HTML Standard §9.2). Without `topics`, it has
-/// all events that the user may read.
+/// One client's stream of Server-Sent Events at `GET /events?topics=a,b` (HTML Standard §9.2). Without `topics`, the
+/// stream carries all events that the user may read.
 ///
-/// Each event is a JSON message as at `/live`, such as `{"type":"event",…}` or `{"type":"gap",…}`, so clients can use
-/// the same code for both. There are no `event:` lines, so all messages reach `onmessage`.
+/// Each event is a JSON message in the same format as at `/live`, such as `{"type":"event",…}` or `{"type":"gap",…}`,
+/// so clients can use the same code for both. There are no `event:` lines, so all messages reach `onmessage`.
 ///
-/// The `id:` lines contain the positions in all topics of the stream. So a client can resume on any node with
+/// The `id:` lines contain the stream's position in each of its topics, so a client can resume on any node with
 /// `Last-Event-ID`. See ``EventStreamPositions`` for ids that would exceed 4 KiB. A new position without a message is
 /// sent as an `id:` line without data: browsers store it and raise no event.
 ///
@@ -20,7 +20,7 @@ import Model
 /// reported by an `error` event with its `topic`. Line breaks in messages arrive as `\n`.
 package final class EventStreamConversation: StreamDialect {
     package static let contentType = "text/event-stream"
-    /// The most topics and wildcards in a URL.
+    /// The maximum number of topics and wildcards in a URL.
     static let topicLimit = 100
 
     package let encoding = EventEncoding(id: 3) { EventStreamText.data(LiveEvents.text($0, .plain)) }
@@ -32,7 +32,7 @@ package final class EventStreamConversation: StreamDialect {
     private let isForEverything: Bool
     private let since: Command.Since?
     private var positions: EventStreamPositions
-    /// The number of subscriptions that wait for a reply.
+    /// The number of pending subscriptions.
     private var waiting: Int
 
     /// Parses the request.
@@ -83,7 +83,7 @@ package final class EventStreamConversation: StreamDialect {
             for (topic, cursor) in cursors { positions.add(topic, at: cursor) }
             return [id]
         case .refused where isForEverything && reference.method == Self.schedules.text:
-            // A stream of all topics simply leaves out those that the user may not read.
+            // A stream of all topics silently skips the topics that the user may not read.
             waiting -= 1
             return []
         case .refused(let refusal):

@@ -1,7 +1,7 @@
 import Broker
 import Model
 
-/// The positions of one event stream in its topics. Encodes them as event ids.
+/// Tracks an event stream's position in each of its topics, and encodes these positions as an event id.
 ///
 /// An id is the base64url of:
 /// - the version
@@ -11,14 +11,14 @@ import Model
 /// - the topics: their count, then the name and the number of partitions of each, and for each partition the index of
 ///   its origin, its generation and its offset
 ///
-/// An id has at most ``textLimit`` bytes. If it would be longer, the topics without recent messages are left out. A
-/// client that resumes receives their messages from ``margin`` before the time in the id, so it may receive some twice.
+/// An id is at most ``textLimit`` bytes long. To fit, it omits topics without recent messages. When a client resumes,
+/// the omitted topics start ``margin`` before the id's time, so the client may receive some messages twice.
 struct EventStreamPositions {
     /// The size limit of an id in bytes: 4 KiB.
     static let textLimit = 4_096
-    /// The most topics in an id.
+    /// The maximum number of topics in an id.
     static let topicLimit = 512
-    /// How far before the id's time the topics resume that the id leaves out: 60 s.
+    /// Topics omitted from an id resume this long before the id's time: 60 s.
     static let margin: Duration = .seconds(60)
     static let formatVersion: UInt8 = 1
     /// The size limit before the base64url encoding, without the header.
@@ -29,7 +29,7 @@ struct EventStreamPositions {
     private var origins: [Origin] = []
     private var byteCount = 0
     private var changeCount: UInt64 = 0
-    /// The newest timestamp of a message that was sent; at first, when the stream started.
+    /// The latest timestamp of any message sent so far. Initially, the stream's start time.
     private var time: WallTime
     /// Whether a topic was left out.
     private(set) var isIncomplete = false
@@ -147,7 +147,7 @@ struct EventStreamPositions {
         return base64URLEncode(writer.bytes)
     }
 
-    /// Parses an id, and validates all of it.
+    /// Parses and fully validates an id.
     static func since(text: String) throws(FormatError) -> Command.Since {
         guard text.utf8.count <= textLimit, let bytes = base64URLDecode(text.utf8) else { throw .invalid("event id") }
         var reader = ByteReader(bytes)

@@ -4,7 +4,7 @@ import Model
 
 /// Encodes the lines of an event stream.
 enum EventStreamText {
-    /// Returns the `data:` lines of a text. The event still needs its end, an empty line.
+    /// Formats text as `data:` lines. The caller must end the event with an empty line.
     static func data(_ text: [UInt8]) -> [UInt8] {
         var lines: [UInt8] = []
         lines.reserveCapacity(text.count + 8)
@@ -17,7 +17,7 @@ enum EventStreamText {
                 lines.append(byte)
                 continue
             }
-            // JSON strings contain no raw line breaks, so this one is between values and can be replaced.
+            // JSON strings contain no raw line breaks, so this line break is between values and can be replaced.
             if byte == 0x0D, index < text.count, text[index] == 0x0A { index += 1 }
             lines.append(0x0A)
             lines += prefix

@@ -1,9 +1,9 @@
 import Model
 
-/// The content of `identity.roost`: the node's id and the epoch of its current run.
+/// The content of `identity.roost`: the node's id and its current epoch.
 package struct IdentityFile: Equatable, Sendable {
     package let node: NodeID
-    /// The epoch of the current run.
+    /// The node's current epoch.
     package let epoch: Epoch
 
     package var origin: Origin { Origin(node: node, epoch: epoch) }
@@ -46,8 +46,8 @@ package struct IdentityFile: Equatable, Sendable {
             Self.fileName, with: SealedFile.seal(writer.bytes, magic: Self.magic, version: Self.version), in: storage)
     }
 
-    /// Starts a new run: creates the node id if the directory is new, picks an epoch later than all earlier ones, and
-    /// syncs both.
+    /// Starts a new run of the node: creates the node id if the directory is new, picks an epoch later than all earlier
+    /// ones, and syncs both.
     package static func beginRun(
         in storage: any Storage, at start: WallTime, random: inout some RandomNumberGenerator
     ) throws(LogError) -> IdentityFile {

@@ -1,8 +1,8 @@
 import Model
 
 extension Log {
-    /// Appends sequenced records in ascending local sequence. Records of memory topics are kept in memory; all others
-    /// are written to disk.
+    /// Appends sequenced records in local sequence order. Records of memory topics are kept in memory; all others are
+    /// written to disk.
     ///
     /// Either the whole batch is appended or nothing. After an error the caller can retry with the same batch.
     package mutating func append(_ batch: [Sequenced]) throws(StorageError) {
@@ -102,8 +102,8 @@ extension Log {
     ) {
         segments[number].add(record, sequence: sequence)
         vector.advance(record.origin, record.slot, to: record.position)
-        // This node had every system record up to `record.seen` when it accepted the record, even if some are damaged
-        // now.
+        // This node had every system record up to `record.seen` when it accepted the record, even if some of those
+        // records are damaged now.
         if record.position > 0 { vector.advance(record.origin, .system, to: record.seen) }
         epochs.observe(record.origin, at: record.time)
         switch record.body {
@@ -134,7 +134,7 @@ extension Log {
         holeAfter: UInt64?
     ) {
         let key = TopicGeneration(name: message.topic, generation: message.generation)
-        // A deleted generation has no index, so only the first message of a generation needs a look into the registry.
+        // A deleted generation has no index, so only the first message of a generation needs a registry lookup.
         let isNew = topics[key]?.append(
             message, of: record, sequence: sequence, segment: number, position: position, size: size,
             holeAfter: holeAfter)
@@ -150,8 +150,7 @@ extension Log {
         guard let message = sequenced.record.message else { return }
         let key = TopicGeneration(name: message.topic, generation: message.generation)
         guard let place = topics.index(forKey: key) else {
-            // A deleted generation has no index, so only the first message of a generation needs a look into the
-            // registry.
+            // A deleted generation has no index, so only the first message of a generation needs a registry lookup.
             guard registry.ended(message.topic) < message.generation else { return }
             topics[key] = MessageIndex(deduplication: deduplication, ring: RecordRun())
             return keepInMemory(sequenced)
@@ -185,7 +184,7 @@ extension Log {
         for entry in dropped { markDead(entry) }
     }
 
-    /// Merges a record about forgotten names, and drops the topic that it deletes.
+    /// Merges a purge record, which forgets the names of deleted topics, and drops the topic that the record deletes.
     mutating func merge(_ purge: PurgeRecord) {
         let name = registry.name(in: purge)
         registry.merge(purge)
@@ -213,7 +212,7 @@ extension Log {
         segments.subtractLiveBytes(Int(entry.size), from: entry.segment)
     }
 
-    /// Skips positions that no node has any more, so that the journal can continue after them.
+    /// Skips journal positions that no node has any more, so that the journal can continue after them.
     package mutating func skip(_ run: AbsentRun) {
         vector.advance(run.origin, run.slot, to: run.to)
         epochs.observe(run.origin, at: .zero)

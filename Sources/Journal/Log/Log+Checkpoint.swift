@@ -13,7 +13,7 @@ extension Log {
 
     /// Builds a checkpoint of the current state.
     ///
-    /// - Parameter durable: the place in the log up to which everything is synced by the time the checkpoint is
+    /// - Parameter durable: the location in the log up to which everything is synced by the time the checkpoint is
     ///   written.
     func checkpoint(durable: LogLocation) -> Checkpoint {
         var checkpoint = Checkpoint()

@@ -17,11 +17,11 @@ extension Log {
     }
 }
 
-/// The state while one log is opened.
+/// The working state used while a log is being opened.
 struct Recovery {
     var log: Log
     var recovered = Recovered()
-    /// The furthest place that the checkpoint or a valid batch header reports as durable.
+    /// The furthest location that the checkpoint or a valid batch header reports as durable.
     var durable = LogLocation.start
     /// The last local sequence before the most recent damage; nil if no damage was found.
     var holeAfter: UInt64?
@@ -117,8 +117,8 @@ struct Recovery {
         }
     }
 
-    /// Finds the furthest place that was durable. This value never decreases from batch to batch, so the last segment
-    /// that contains a batch is enough.
+    /// Finds the furthest durable location. It never decreases from batch to batch, so only the last segment that
+    /// contains a batch must be read.
     private mutating func findDurable(_ segments: [UInt64]) throws(LogError) {
         for firstSequence in segments.reversed() {
             let bytes = try contents(of: firstSequence)
@@ -142,7 +142,7 @@ struct Recovery {
     mutating func trimRecent() {
         if let now {
             // If the node starts with a wrong clock, it must still recognize duplicates of the messages published just
-            // before.
+            // before the restart.
             let newest = recovered.recent.lazy.map(\.time.wall).filter { $0 <= now }.max() ?? now
             let oldest = (newest - log.settings.duplicateWindow).milliseconds
             recovered.recent.removeAll { $0.time.wall.milliseconds < oldest }

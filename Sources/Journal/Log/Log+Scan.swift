@@ -10,10 +10,11 @@ private struct ScanProgress {
 }
 
 extension Log {
-    /// About how many bytes one scan reads from disk. If it stops there, the next scan continues.
+    /// The approximate maximum number of bytes that one scan reads from disk. The next scan continues where this scan
+    /// stopped.
     static let scanBudget = 1 << 20
 
-    /// Reads one origin's records in log order, together with the runs of positions that are gone.
+    /// Reads one origin's records in log order, together with the ranges of journal positions that no longer exist.
     package mutating func scan(_ scan: JournalRead) throws(StorageError) -> JournalChunk {
         let progress = try read(scan)
         if let number = progress.suspect, repairs.isEnabled { markSuspect(number) }
@@ -96,7 +97,7 @@ extension Log {
     }
 
     /// Adds a record and the absent positions before it. Returns false if the chunk is full, or if missing records
-    /// before it may still be repaired.
+    /// before this record may still be repaired.
     private func addRecord(
         _ sequenced: Sequenced, of scan: JournalRead, into progress: inout ScanProgress, left: inout Int
     ) -> Bool {
@@ -159,7 +160,7 @@ extension Log {
 }
 
 extension Segment {
-    /// Whether a damaged range is inside one that is already known.
+    /// Whether a range lies within a range that is already known to be damaged.
     func isKnownDamaged(_ range: Range<Int>) -> Bool {
         holes.contains { $0.lowerBound <= range.lowerBound && range.upperBound <= $0.upperBound }
     }

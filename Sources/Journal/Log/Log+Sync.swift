@@ -1,6 +1,6 @@
 import Model
 
-/// The files to sync, and what becomes durable by it.
+/// The files to sync, and the records that the sync makes durable.
 package struct SyncTicket: Sendable {
     let files: [String]
     let directory: Bool
@@ -57,7 +57,7 @@ extension Log {
         syncProgress.fail(error)
     }
 
-    /// Syncs everything and waits for it. For callers without a sync thread.
+    /// Syncs everything and blocks until the sync completes. For callers without a sync thread.
     package mutating func syncNow() throws(StorageError) {
         if let failure { throw failure }
         guard durableThrough < appendedThrough || durable < segments.end || syncProgress.isDirectoryDirty else {

@@ -3,7 +3,7 @@ import Model
 /// All records of a node in the order in which it sequenced them: append-only segment files and the indexes over them.
 ///
 /// The log is a value without threads or clocks. Its owner appends, reads and runs compaction. The owner can sync on
-/// another thread: ``nextSync()`` returns what to sync, and ``synced(_:)`` reports that it is done.
+/// another thread: ``nextSync()`` returns what to sync, and ``synced(_:)`` reports that the sync is done.
 package struct Log: Sendable {
     package let settings: LogSettings
     let storage: any Storage
@@ -15,7 +15,7 @@ package struct Log: Sendable {
     /// Finds the first recent message with an id, so that a restart need not read the whole log.
     var recentIDs = MessageIDTimeIndex()
     var ringUsage = RingUsage()
-    /// The registry after all records in the log.
+    /// The registry with all records in the log applied.
     package internal(set) var registry = Registry()
     /// The last appended position of every journal.
     package internal(set) var vector = VersionVector()
@@ -28,7 +28,7 @@ package struct Log: Sendable {
     var repairs = Repairs()
     /// The progress of the scrub.
     var scrubbing = Scrubbing()
-    /// Disk space that is reserved for the time when the disk is full.
+    /// Disk space set aside for when the disk is full.
     var reserve: DiskReserve
 
     init(storage: any Storage, settings: LogSettings) {
@@ -42,7 +42,7 @@ package struct Log: Sendable {
     /// Every record up to this local sequence survives a power failure.
     package var durableThrough: UInt64 { syncProgress.through }
 
-    /// The place in the files up to which everything is durable.
+    /// The location in the files up to which everything is durable.
     package var durable: LogLocation { syncProgress.place }
 
     /// The error of a failed sync. Once it is set, the log accepts no more appends.

@@ -7,23 +7,24 @@ package struct LogSettings: Sendable {
     /// How many bytes of the newest records are cached in memory, so that reads near the end of the log need no disk
     /// access. Default 32 MiB.
     package var cacheBytes = 32 << 20
-    /// The most messages kept for one memory topic. Default 1,000.
+    /// The maximum number of messages kept for one memory topic. Default 1,000.
     package var ringMessages = 1_000
-    /// The most bytes kept for one memory topic. Default 1 MiB.
+    /// The maximum number of bytes kept for one memory topic. Default 1 MiB.
     package var ringBytes = 1 << 20
-    /// The most bytes kept for all memory topics together; the oldest messages are dropped first. Default 64 MiB.
+    /// The maximum number of bytes kept for all memory topics together; the oldest messages are dropped first. Default
+    /// 64 MiB.
     package var ringsBytes = 64 << 20
-    /// Two messages with the same publisher and message id are duplicates if their times differ by at most this.
-    /// Default 5 minutes.
+    /// Two messages with the same publisher and message id are duplicates if their times differ by at most this
+    /// duration. Default 5 minutes.
     package var duplicateWindow: Duration = .seconds(300)
-    /// The most recent message ids that recovery returns. Default 1,000,000.
+    /// The maximum number of recent message ids that recovery returns. Default 1,000,000.
     package var recentLimit = 1_000_000
-    /// A closed segment is rewritten when at least this share of it is dead. Default 0.75.
+    /// A closed segment is rewritten when at least this fraction of it is dead. Default 0.75.
     package var rewriteShare = 0.75
     /// How long the log remembers the last offsets of an ended epoch after its last message is gone. Default 90 days.
     package var epochMemory: Duration = .seconds(90 * 86_400)
-    /// How many bytes of disk space are reserved for the time when the disk is full; at most an eighth of the disk.
-    /// Default 0: no reserve.
+    /// How many bytes of disk space are set aside for when the disk is full; at most an eighth of the disk. Default 0:
+    /// no reserve.
     package var reserveBytes = 0
 
     package init() {}

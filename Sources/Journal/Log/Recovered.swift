@@ -10,7 +10,7 @@ package struct Recovered: Sendable {
     package var heads: [TopicName: Cursor] = [:]
     /// The time of each node's newest record.
     package var lastTimes: [NodeID: HybridTime] = [:]
-    /// Messages with an id within the duplicate window, in local sequence.
+    /// Messages with an id within the duplicate window, ordered by local sequence.
     package var recent: [RecentMessage] = []
     /// The newest version of every row, by table and key.
     package var rows: [TopicGeneration: [String: RowHead]] = [:]

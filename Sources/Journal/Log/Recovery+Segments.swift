@@ -36,8 +36,8 @@ extension Recovery {
         case .unknownVersion(let found):
             throw .format(file: name, .unknownVersion(found: found, known: SegmentFormat.version))
         case .damaged:
-            // A segment created just before a power failure may have no header yet. If it is older, only its header is
-            // damaged, and the rest is still read.
+            // A segment created just before a power failure may have no header yet. In an older segment, a bad header
+            // counts as damage, and the rest of the file is still read.
             guard isDurable(firstSequence, SegmentFormat.headerSize - 1) else {
                 recovered.truncated = LogHole(file: name, from: 0, to: bytes.count)
                 log.segments.append(firstSequence: firstSequence, size: 0)
@@ -60,7 +60,7 @@ extension Recovery {
         return isWhole
     }
 
-    /// Marks the end of the last segment as damaged if the next segment's header says that it was longer.
+    /// Marks the end of the last segment as damaged if the next segment's header says that the file was longer.
     private mutating func markTruncated(before place: LogLocation) {
         guard let last = log.segments.active, last.firstSequence == place.segment,
             !last.isRewritten, last.size < place.length, isDurable(place.segment, place.length - 1)
@@ -77,7 +77,7 @@ extension Recovery {
         let number = log.segments.activeNumber
         let firstSequence = log.segments[number].firstSequence
         var walk = SegmentWalk(base: 0, start: SegmentFormat.headerSize)
-        // A batch after the durable place is used only if it is complete.
+        // A batch after the durable location is used only if it is complete.
         var batch: (header: SegmentFormat.BatchHeader, position: Int)?
         var pending: [(record: Record, sequence: UInt64, position: Int, size: Int)] = []
         let end = bytes.count
@@ -106,7 +106,7 @@ extension Recovery {
                 }
                 indexPending(&pending, in: number)
                 addHole(range, in: number)
-                // If the damage extends past the durable place, the log ends there.
+                // If the damage extends past the durable location, the log ends there.
                 if range.upperBound == end, !isDurable(firstSequence, end - 1) {
                     return endLog(at: max(durable.length, start), of: end, pending: &pending, in: number)
                 }

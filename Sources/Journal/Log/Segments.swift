@@ -16,13 +16,13 @@ package struct Segments: Sendable {
     /// The segment that receives appends; nil if there is no segment.
     package var active: Segment? { all.last }
 
-    /// The number of the active segment. There must be one.
+    /// The number of the active segment, which must exist.
     var activeNumber: UInt32 { order[order.count - 1] }
 
     /// The end of the active segment.
     package var end: LogLocation { active.map { LogLocation(segment: $0.firstSequence, length: $0.size) } ?? .start }
 
-    /// A segment that exists.
+    /// The segment with this number, which must exist.
     package subscript(number: UInt32) -> Segment {
         get { all[index(of: number)!] }
         _modify { yield &all[index(of: number)!] }
@@ -58,7 +58,7 @@ package struct Segments: Sendable {
         indexes = Dictionary(uniqueKeysWithValues: zip(order, 0...))
     }
 
-    /// Subtracts a message that is no longer retained. Does nothing if the segment was deleted.
+    /// Subtracts a dropped message from a segment's live bytes. Does nothing if the segment was deleted.
     package mutating func subtractLiveBytes(_ size: Int, from number: UInt32) {
         if let index = index(of: number) { all[index].liveBytes -= size }
     }

@@ -2,11 +2,11 @@
 package struct SyncProgress: Sendable {
     /// Every record up to this local sequence survives a power failure.
     package private(set) var through: UInt64 = 0
-    /// The place in the files up to which everything is durable.
+    /// The location in the files up to which everything is durable.
     package private(set) var place = LogLocation.start
     /// The error of a failed sync. Once it is set, the log accepts no more appends.
     package private(set) var failure: StorageError?
-    /// Whether another thread performs a sync.
+    /// Whether another thread is performing a sync.
     package private(set) var isRunning = false
     /// Whether a file was created and its directory entry is not synced yet.
     package private(set) var isDirectoryDirty = false
@@ -22,7 +22,7 @@ package struct SyncProgress: Sendable {
     /// Must be called when a sync that includes the directory is about to be performed.
     package mutating func markDirectoryIncluded() { isDirectoryDirty = false }
 
-    /// Marks everything up to a place and a local sequence as durable.
+    /// Marks everything up to a location and a local sequence as durable.
     package mutating func advance(to place: LogLocation, through sequence: UInt64) {
         self.place = max(self.place, place)
         through = max(through, sequence)

@@ -2,8 +2,8 @@ import Model
 
 /// How far this node's clock is ahead of the other members' clocks.
 ///
-/// A message's time comes from its publisher node's clock. If this node's clock were an hour ahead, all messages of
-/// other nodes would seem an hour old. The offsets correct this.
+/// A message's time comes from the clock of the node where it was published. If this node's clock were an hour ahead,
+/// all messages from other nodes would seem an hour old. The offsets correct this.
 struct ClockOffsets: Sendable {
     private let own: Origin
     /// In milliseconds, for each node that has reported its clock; negative if this node's clock is behind.

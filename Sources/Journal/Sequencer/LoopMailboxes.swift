@@ -1,8 +1,8 @@
 import Model
 
-/// Records that wait for each event loop, in local sequence. Protected by the sequencer's lock.
+/// One queue of records per event loop, ordered by local sequence number. Protected by the sequencer's lock.
 package struct LoopMailboxes: Sendable {
-    /// About how many bytes may wait for one loop before ``isFull`` is true: 64 MiB.
+    /// The approximate number of bytes that may be queued for one loop before ``isFull`` is true: 64 MiB.
     package static let limit = 64 << 20
     /// The approximate memory of one record in bytes, without its payload.
     static let overhead = 512
@@ -36,17 +36,17 @@ package struct LoopMailboxes: Sendable {
         return woken
     }
 
-    /// Takes all records of a loop.
+    /// Removes and returns all records queued for a loop.
     package mutating func drain(_ loop: Int) -> [Sequenced] {
         defer { boxes[loop] = Box() }
         guard boxes[loop].start > 0 else { return boxes[loop].records }
         return Array(boxes[loop].records.dropFirst(boxes[loop].start))
     }
 
-    /// Takes at most `count` records of a loop.
+    /// Removes at most `count` of the records queued for a loop.
     ///
-    /// - Returns: the records, and whether more are left. If so, the loop must continue by itself: it is not woken for
-    ///   new records.
+    /// - Returns: the records, and whether more are left. If so, the loop must drain again without a wakeup, because
+    ///   new records do not wake it.
     package mutating func drain(_ loop: Int, atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) {
         let (start, total) = (boxes[loop].start, boxes[loop].records.count)
         guard total - start > count else { return (drain(loop), false) }

@@ -1,10 +1,10 @@
 import DequeModule
 import Model
 
-/// The message ids of the duplicate window, to recognize messages that are published twice. Bounded by age and number.
+/// The message ids seen within the duplicate window, used to detect repeated publishes. Bounded by age and count.
 ///
-/// Ids are forgotten in order of arrival by this node's own clock. So a message with a wrong time in the future does
-/// not push out others.
+/// Ids are evicted in order of arrival, measured by this node's clock. So a message wrongly dated in the future does
+/// not evict other ids.
 struct MessageIDCache {
     /// A message that duplicates are compared with.
     private struct Known {
@@ -41,13 +41,14 @@ struct MessageIDCache {
         return known.receipt
     }
 
-    /// Finds the message with this key that arrived within the window before `now`, whatever its own time is.
+    /// Finds the message with this key that arrived within the window before `now`, regardless of the message's
+    /// timestamp.
     func find(_ key: RepeatKey, arrivedNear now: HybridTime) -> Receipt? {
         guard let known = messages[key], known.arrival.isWithin(settings.window, of: now) else { return nil }
         return known.receipt
     }
 
-    /// Whether two copies of a message may have these times.
+    /// Whether two times are close enough to belong to copies of the same message.
     func isNear(_ time: HybridTime, _ other: HybridTime) -> Bool { time.isWithin(settings.window, of: other) }
 
     /// The local sequence of this node's own copy of a message that another origin published first.

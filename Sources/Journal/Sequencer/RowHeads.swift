@@ -1,6 +1,6 @@
 import Model
 
-/// The newest version of every row of every table, without the values. New versions are checked against it.
+/// The newest version of every row of every table, without the values. New versions are checked against this index.
 ///
 /// Deleted rows are remembered too. Otherwise an older version that arrives late would bring the row back.
 struct RowHeads: Sendable {
@@ -23,8 +23,8 @@ struct RowHeads: Sendable {
 
     /// Checks the publisher's rights and creates the next version of a row.
     ///
-    /// - Parameter isRepeat: whether another origin has already published the same message. This copy must then not
-    ///   replace that one.
+    /// - Parameter isRepeat: whether another origin has already published the same message. If so, this copy must not
+    ///   replace the original.
     func version(
         of draft: Draft, in table: TopicGeneration, isRepeat: Bool, capacity: Int
     ) -> Result<Change, SequencerRefusal> {

@@ -6,7 +6,7 @@ import Model
 /// Under the same lock, the caller passes the batch to all event loops, the log thread and the control plane, so that
 /// all see the same order.
 package struct Sequencer: Sendable {
-    /// The current run of this node.
+    /// This node in its current epoch.
     package let origin: Origin
     /// The last assigned local sequence.
     package private(set) var sequence: UInt64
@@ -73,12 +73,12 @@ package struct Sequencer: Sendable {
         clockOffsets.learn(clock, of: node, at: wall)
     }
 
-    /// The last position in this origin's journal of a slot.
+    /// The last position in this origin's journal for the given slot.
     package func head(of slot: Slot) -> UInt64 { vector[origin, slot] }
 
     // MARK: This node's own records
 
-    /// Sequences a message. If it is a duplicate, returns the receipt of the first one.
+    /// Sequences a message. If it is a duplicate, returns the receipt of the original.
     package mutating func publish(
         _ draft: Draft, at wall: WallTime, into batch: inout [Sequenced]
     ) -> Result<Receipt, SequencerRefusal> {
@@ -127,16 +127,16 @@ package struct Sequencer: Sendable {
         // This node's clock, or the clock of the node that published the message, may be wrong.
         guard let known = recent.find(key, arrivedNear: time) else { return nil }
         if known.time > time {
-            // Do not write a copy of a message from the future: after a restart, this node's clock would continue from
-            // that time.
+            // Do not write a copy of a message dated in the future: after a restart, this node's clock would continue
+            // from that time.
             return draft.needsOwnRecord ? nil : known
         }
         let written = clockOffsets.localTime(of: known.time, from: known.partition.origin)
         return recent.isNear(written, time) ? known : nil
     }
 
-    /// The time for this node's own copy of a message. Nodes recognize two copies only if their times are close. If
-    /// this node's clock is too far ahead, the copy gets the original's time plus one.
+    /// The time for this node's own copy of a message. Nodes recognize two messages as copies only if their times are
+    /// close. If this node's clock is too far ahead, the copy gets the original's time plus one.
     private func timeOfCopy(of known: Receipt, at time: HybridTime) -> HybridTime {
         recent.isNear(known.time, time) ? time : HybridTime(rawValue: known.time.rawValue.addingWithSaturation(1))
     }
@@ -197,14 +197,15 @@ package struct Sequencer: Sendable {
         append(.departure(departure), slot: .system, durability: .disk, time: time, into: &batch)
     }
 
-    /// Sequences the creation or removal of a schedule. Does nothing if that changes nothing.
+    /// Sequences the creation or removal of a schedule. Does nothing if the change would have no effect.
     package mutating func schedule(_ change: ScheduleChange, at wall: WallTime, into batch: inout [Sequenced]) {
         let time = clock.next(at: wall)
         guard registry.merge(change, stamp: Stamp(time: time, origin: origin)) else { return }
         append(.schedule(change), slot: .system, durability: .disk, time: time, into: &batch)
     }
 
-    /// Has every node forget the names of deleted topics, from now on and for good; nothing where they do so already.
+    /// Sequences a record that makes every node permanently forget the names of deleted topics, including topics
+    /// deleted later. Does nothing if purging is already enabled.
     package mutating func purge(at wall: WallTime, into batch: inout [Sequenced]) {
         guard !registry.isPurged else { return }
         let time = clock.next(at: wall)
@@ -223,8 +224,8 @@ package struct Sequencer: Sendable {
         return transition?.before.map { .success($0) } ?? .failure(.topicUnknown)
     }
 
-    /// Updates a row from a record. Returns whether this is now its newest version, and who could read the replaced
-    /// one.
+    /// Updates a row from a record. Returns whether the record is now the row's newest version, and who could read the
+    /// replaced version.
     private mutating func mergeRow(_ record: Record) -> (isNewest: Bool, replaced: FormerReaders)? {
         guard let message = record.message, message.row != nil, let key = message.key, let head = RowHead(record),
             message.generation > registry.ended(message.topic)
@@ -258,7 +259,7 @@ package struct Sequencer: Sendable {
     ///
     /// A system record without a position comes from a snapshot. It is merged by its time and origin.
     ///
-    /// - Parameter isSyncDeferred: whether no publisher waits for the record to be synced.
+    /// - Parameter isSyncDeferred: true if no publisher is waiting for the record to be synced.
     package mutating func admit(_ record: Record, isSyncDeferred: Bool = false, at wall: WallTime, into batch: inout [Sequenced]) -> Admission {
         guard record.origin != origin else { return .known }
         if record.position == 0 { return admitWithoutPosition(record, at: wall, into: &batch) }
@@ -275,7 +276,7 @@ package struct Sequencer: Sendable {
         return .taken
     }
 
-    /// Skips positions that no node has any more. Returns false if they do not follow the last known position.
+    /// Skips journal positions that no node has any more. Returns false if they do not follow the last known position.
     package mutating func skip(_ run: Model.AbsentRun) -> Bool {
         let held = vector[run.origin, run.slot]
         guard run.origin != origin, run.from <= held + 1 else { return run.to <= held }
@@ -284,7 +285,7 @@ package struct Sequencer: Sendable {
     }
 
     /// Raises the head of a peer's partition in a memory topic, because older messages are no longer available. A
-    /// marker record in the batch tells event loops and log, so that they can report the gap.
+    /// marker record in the batch tells the event loops and the log, so that they can report the gap.
     package mutating func raiseHead(
         of name: TopicName, _ partition: Partition, to offset: UInt64, into batch: inout [Sequenced]
     ) {
@@ -403,7 +404,7 @@ package struct Sequencer: Sendable {
         return .shown
     }
 
-    /// Adds the offsets of messages that arrived before their topic's creation did.
+    /// Adds the offsets of messages that arrived before the record that creates their topic.
     private func withHeads(_ transition: TopicTransition) -> TopicTransition {
         guard let after = transition.after, after.generation != transition.before?.generation,
             let heads = heads[TopicGeneration(name: after.name, generation: after.generation)]

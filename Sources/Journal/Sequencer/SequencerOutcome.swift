@@ -20,6 +20,6 @@ package enum Admission: Equatable, Sendable {
     case taken
     /// This node already has it, or its topic no longer exists.
     case known
-    /// Earlier records are missing. The peer must send it again after them.
+    /// Earlier records are missing. The peer must send those first, then resend this record.
     case early
 }

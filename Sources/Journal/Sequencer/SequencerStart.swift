@@ -2,7 +2,7 @@ import Model
 
 /// The initial state of a sequencer, usually from the recovered log.
 package struct SequencerStart: Sendable {
-    /// The current run. Its epoch must already be synced.
+    /// This node in its current epoch. The epoch must already be synced.
     package var origin: Origin
     /// The last assigned local sequence.
     package var sequence: UInt64
@@ -32,8 +32,8 @@ package struct SequencerStart: Sendable {
     }
 
     /// Estimated arrival times of the recent messages. They never decrease, so a wrong time in the future has no
-    /// effect. Messages from before this run count as arrived at its start, because the node cannot judge their age
-    /// before its peers have reported their clocks.
+    /// effect. Messages from before this epoch are treated as having arrived at startup, because the node cannot judge
+    /// their age before its peers have reported their clocks.
     var arrivals: [HybridTime] {
         let began = HybridTime(milliseconds: UInt64(clamping: origin.epoch.start.milliseconds))
         var arrivals = recent.map { max($0.time, began) }
@@ -70,11 +70,12 @@ package struct TopicGeneration: Hashable, Sendable {
 
 /// The limits of the sequencer.
 package struct SequencerSettings: Sendable {
-    /// The longest time between two messages with the same key that are still duplicates.
+    /// The maximum time between two messages with the same key for them to count as duplicates.
     package var window: Duration = .seconds(300)
-    /// The most message ids to remember. The oldest are dropped first.
+    /// The maximum number of message ids to remember. The oldest are dropped first.
     package var capacity = 1_000_000
-    /// The most table rows on this node, including deleted ones. Above this limit no rows can be created here.
+    /// The maximum number of table rows on this node, including deleted ones. Above this limit no rows can be created
+    /// here.
     package var rows = 1_000_000
 
     package init() {}

@@ -22,13 +22,13 @@ package struct Principal: Equatable, Sendable {
 
     package var isAnonymous: Bool { user.isEmpty }
 
-    /// Whether both have the same rights. The expiry does not matter.
+    /// Whether both principals have the same rights. The expiry does not matter.
     package func hasRights(of other: Principal) -> Bool {
         (user, groups, roles, narrowing) == (other.user, other.groups, other.roles, other.narrowing)
     }
 }
 
-/// Topic filters from a token. An action is allowed only on topics that match one of its filters.
+/// Topic filters from a token. An action is allowed only on topics that match one of the filters for that action.
 ///
 /// A class, because few tokens have filters: principals without them stay small.
 package final class TopicNarrowing: Equatable, Sendable {

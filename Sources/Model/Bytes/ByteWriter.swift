@@ -1,6 +1,6 @@
 /// Encodes numbers, strings and bytes in the format used on the wire and on disk.
 ///
-/// Integers are big-endian. `varint` is LEB128: 7 bits per byte, least significant first. Strings and byte runs start
+/// Integers are big-endian. `varint` is LEB128: 7 bits per byte, least significant first. Strings and byte arrays start
 /// with their length as a varint.
 package struct ByteWriter {
     package private(set) var bytes: [UInt8]
@@ -37,7 +37,7 @@ package struct ByteWriter {
         value.withUTF8 { run($0) }
     }
 
-    /// Appends bytes with their length.
+    /// Appends bytes with a length prefix.
     package mutating func run(_ value: some Collection<UInt8>) {
         varint(UInt64(value.count))
         bytes.append(contentsOf: value)
@@ -46,7 +46,7 @@ package struct ByteWriter {
     /// Removes everything after the first `count` bytes.
     package mutating func truncate(to count: Int) { bytes.removeLast(max(0, bytes.count - count)) }
 
-    /// Appends bytes without their length.
+    /// Appends bytes without a length prefix.
     package mutating func raw(_ value: some Sequence<UInt8>) { bytes.append(contentsOf: value) }
 
     private mutating func fixed(_ value: some FixedWidthInteger) {

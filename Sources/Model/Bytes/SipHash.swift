@@ -1,7 +1,7 @@
 /// A keyed hash: without the key nobody can find two inputs that collide.
 ///
-/// Swift's `Hasher` uses a new key in every process. This one can be stored in a file together with its hashes. The
-/// algorithm is SipHash-2-4: Aumasson and Bernstein, "SipHash: a fast short-input PRF", INDOCRYPT 2012.
+/// Swift's `Hasher` uses a new key in every process. This type's key can be stored in a file together with the hashes.
+/// The algorithm is SipHash-2-4: Aumasson and Bernstein, "SipHash: a fast short-input PRF", INDOCRYPT 2012.
 package struct SipHash: Sendable {
     package struct Key: Equatable, Sendable {
         package let low: UInt64
@@ -18,7 +18,7 @@ package struct SipHash: Sendable {
     }
 
     private var state: (UInt64, UInt64, UInt64, UInt64)
-    /// Bytes that do not fill a word yet, and the number of all bytes so far.
+    /// Bytes that do not fill a word yet, and the total number of bytes so far.
     private var tail: UInt64 = 0
     private var count: UInt64 = 0
 

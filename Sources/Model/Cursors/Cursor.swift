@@ -1,13 +1,13 @@
 /// A reader's position in a topic: the last offset that it has seen in each partition. A partition that is not listed
 /// has not been read.
 ///
-/// Each run of a node writes to its own partition. To keep cursors small after many restarts, one entry can cover
-/// several runs: it means that the reader has seen all messages of this run and of all earlier runs of the same node.
-/// Such an entry is encoded with the offset ``completeOffset``.
+/// Each run (epoch) of a node writes to its own partition. To keep cursors small after many restarts, one entry can
+/// cover several runs: it means that the reader has seen all messages of the named run and of all earlier runs of the
+/// same node. Such an entry is encoded with the offset ``completeOffset``.
 package struct Cursor: Equatable, Sendable {
     /// The last offset seen in each partition; never 0.
     package private(set) var offsets: [Partition: UInt64]
-    /// For each node and generation, the newest run that was read completely, together with all earlier ones.
+    /// For each node and generation, the epoch up to which all runs have been read completely.
     private var completeRuns: [Lineage: Epoch] = [:]
 
     /// All runs of one node in one generation of the topic.
@@ -18,7 +18,7 @@ package struct Cursor: Equatable, Sendable {
         init(_ partition: Partition) { (node, generation) = (partition.origin.node, partition.generation) }
     }
 
-    /// The most partitions in a cursor from a client.
+    /// The maximum number of partitions in a cursor from a client.
     package static let maximumPartitions = 16_384
     /// This offset means that a run and all earlier ones were read completely. It is 2⁵³ − 1, the largest integer that
     /// every JSON parser represents exactly. No real offset reaches it.
@@ -43,7 +43,7 @@ package struct Cursor: Equatable, Sendable {
     /// The number of entries in memory.
     package var entryCount: Int { offsets.count + completeRuns.count }
 
-    /// Advances a partition to an offset. Does nothing if the cursor is already further.
+    /// Advances a partition to an offset. Does nothing if the cursor is already past that offset.
     package mutating func advance(_ partition: Partition, to offset: UInt64) {
         guard offset > 0, !isComplete(partition) else { return }
         if offset == Self.completeOffset { return complete(through: partition) }
@@ -94,14 +94,15 @@ extension Cursor {
 
     /// For each node and generation, the newest completely read run.
     package var completePartitions: some Collection<Partition> {
-        // Lazy, because a client can list thousands of runs and this may be called for every message. Usually the first
-        // entry decides.
+        // Lazy, because a client can list thousands of runs and this may be called for every message. Usually only the
+        // first entry is needed.
         completeRuns.lazy.map { lineage, epoch in
             Partition(origin: Origin(node: lineage.node, epoch: epoch), generation: lineage.generation)
         }
     }
 
-    /// Whether the cursor still lists partitions that a completely read run covers. Older clients send back both.
+    /// Whether the cursor still lists partitions that a completely read run covers. Older clients send back both kinds
+    /// of entry.
     package var isRedundant: Bool { !completeRuns.isEmpty && offsets.keys.contains { isComplete($0) } }
 
     /// The same position without redundant entries.
@@ -131,8 +132,8 @@ extension Cursor {
     /// The version at the start of the compact text.
     package static let formatVersion: UInt8 = 1
 
-    /// The cursor as short text, for places where JSON is not possible. Base64url of the version, the number of
-    /// partitions, and node, epoch, generation and offset of each.
+    /// The cursor as short text, for places where JSON is not possible. It is the base64url encoding of the version,
+    /// the partition count, and each partition's node, epoch, generation and offset.
     package var compactText: String {
         var writer = ByteWriter()
         writer.u8(Self.formatVersion)

@@ -91,10 +91,10 @@ package struct VersionVector: Equatable, Sendable {
         return parts
     }
 
-    /// The most encoded bytes of one origin: node, epoch and a varint for each slot.
+    /// The maximum encoded size of one origin: node, epoch and a varint for each slot.
     private static let maximumOriginBytes = 16 + 10 * Slot.count
 
-    /// The most origins in an encoded vector.
+    /// The maximum number of origins in an encoded vector.
     package static let maximumOrigins = 65_536
 
     package static func decode(from reader: inout ByteReader) throws(FormatError) -> VersionVector {

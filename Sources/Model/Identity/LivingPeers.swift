@@ -1,6 +1,6 @@
 /// The other live nodes, as one node sees them.
 package struct LivingPeers: Equatable, Sendable {
-    /// The current runs of the live nodes, sorted. Nodes whose run is not known yet are left out.
+    /// The current origins of the live nodes, sorted. Nodes whose origin is not known yet are left out.
     package let runs: [Origin]
     /// Nodes that this node cannot reach although others report them as alive, sorted.
     package let unreachable: [NodeID]
@@ -16,13 +16,13 @@ package struct LivingPeers: Equatable, Sendable {
 
 /// Ended runs whose records are the same on several nodes. No new records can be added to these runs.
 package struct EndedRuns: Equatable, Sendable {
-    /// For each node, the newest ended run that all members have completely, including all earlier runs. No member will
-    /// receive more of them.
+    /// For each node, the epoch up to which all cluster members hold every record of its ended runs. No member will
+    /// receive more records from these runs.
     package var complete: [NodeID: Epoch]
-    /// For each node, the newest ended run of which this node has as much as every member that it can reach, including
-    /// all earlier runs.
+    /// For each node, the epoch up to which this node holds the same records of its ended runs as every reachable
+    /// member.
     package var level: [NodeID: Epoch]
-    /// An event loop must have delivered everything up to this local sequence before it may use these values.
+    /// An event loop must have delivered everything up to this local sequence number before it may use these values.
     package var through: UInt64
 
     package init(complete: [NodeID: Epoch] = [:], level: [NodeID: Epoch] = [:], through: UInt64 = 0) {

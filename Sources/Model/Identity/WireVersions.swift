@@ -4,12 +4,12 @@
 ///
 /// - Version 2: nodes request missing messages of memory topics.
 /// - Version 3: presence; removal of members.
-/// - Version 4: peer messages between event loops; responders; table rows; schedules; requests for records that a log has
-///   lost.
+/// - Version 4: peer messages between event loops; responders; table rows; schedules; requests for records that a log
+///   has lost.
 /// - Version 5: nodes report their clocks; the deletion of a row contains its last value.
 /// - Version 6: one cursor entry can cover several runs of a node.
 /// - Version 7: the names of deleted topics can be replaced by fingerprints; nodes report who is connected to them.
-/// - Version 8: a frame says if no publisher waits for its records.
+/// - Version 8: a frame can signal that no publisher is waiting for its records.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8

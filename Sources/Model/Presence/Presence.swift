@@ -21,7 +21,7 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
 
     /// What a connection announces.
     package enum Kind: UInt8, Sendable, CaseIterable {
-        /// The connection is a member of the topic.
+        /// The connection is present in the topic.
         case member = 0
         /// The user is typing.
         case typing = 1
@@ -49,7 +49,7 @@ package struct PresenceEntry: Equatable, Sendable {
     /// Empty for an anonymous user.
     package let user: String
     package let since: WallTime
-    /// For a member: its own description of its state, one JSON value; empty for none. For a responder or a group
+    /// For a topic member: the state that the client set, as one JSON value; empty for none. For a responder or a group
     /// member: the node and event loop of its connection.
     package let state: [UInt8]
 
@@ -103,7 +103,7 @@ package struct PresenceEvent: Equatable, Sendable {
     }
 }
 
-/// The members of a topic on all nodes.
+/// The connections present in a topic, across all nodes.
 package struct PresenceList: Equatable, Sendable {
     /// Sorted by arrival time, node and connection. Empty if there are more than the requested limit.
     package let members: [Member]

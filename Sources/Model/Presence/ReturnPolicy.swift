@@ -1,10 +1,10 @@
-/// Whether a peer message returns to its sender when the receiver's node cannot be reached. A peer message that does not return
-/// is sent once the node is reachable again.
+/// Whether a peer message is returned to its sender when the receiver's node cannot be reached. A peer message that is
+/// not returned is sent once the node is reachable again.
 package enum ReturnPolicy: Sendable {
-    /// It never returns.
+    /// The message is never returned.
     case never
-    /// It returns if it was not sent yet.
+    /// The message is returned only if it has not been sent yet.
     case unsent
-    /// It returns until its arrival is confirmed. So the receiver may have got it anyway.
+    /// The message is returned unless its arrival was confirmed, so a returned message may still have been received.
     case unconfirmed
 }

@@ -1,13 +1,13 @@
 /// A request to read one origin's records from the log, in log order, to send them to a peer.
 package struct JournalRead: Sendable {
     package let origin: Origin
-    /// The local sequence to start at; 1 reads everything.
+    /// The local sequence number to start at; 1 reads everything.
     package let from: UInt64
     /// The last position that the peer has in each of the origin's journals, indexed by slot.
     package let after: [UInt64]
     /// The approximate limit for the bytes of records in one answer. The first record is returned even if it is larger.
     package let byteLimit: Int
-    /// The only run of positions to read; nil for everything after `after`.
+    /// Restricts the read to this range of positions; nil for everything after `after`.
     package let run: AbsentRun?
 
     package init(origin: Origin, from: UInt64, after: [UInt64], byteLimit: Int) {
@@ -19,7 +19,7 @@ package struct JournalRead: Sendable {
         run = nil
     }
 
-    /// Requests the records of a run that a peer has lost.
+    /// Requests the records in a range that a peer has lost.
     package init(_ run: AbsentRun, from: UInt64, byteLimit: Int) {
         origin = run.origin
         self.from = from
@@ -33,7 +33,7 @@ package struct JournalRead: Sendable {
 
 /// One answer to a ``JournalRead``.
 package struct JournalChunk: Sendable {
-    /// A record, or a run of positions that are no longer retained.
+    /// A record, or a range of positions that are no longer retained.
     package enum Item: Sendable {
         case record(Record)
         case absent(AbsentRun)
@@ -41,7 +41,7 @@ package struct JournalChunk: Sendable {
 
     /// What the peer must apply, in this order.
     package var items: [Item]
-    /// The local sequence at which the next read must start.
+    /// The local sequence number at which the next read must start.
     package var next: UInt64
     /// Whether the read reached the end of the log.
     package var isAtEnd: Bool
@@ -49,8 +49,8 @@ package struct JournalChunk: Sendable {
     package var needsSnapshot: Bool
     /// Whether the chunk stops before damaged records that may still be repaired.
     package var isHeldUp: Bool
-    /// Whether records are left out because later ones replaced them, for example an older version of a row. The peer has
-    /// the same state only after it has received the rest of the log.
+    /// Whether records are left out because later ones replaced them, for example an older version of a row. The peer
+    /// has the same state only after it has received the rest of the log.
     package var leavesOut: Bool
 
     package init(

@@ -3,7 +3,8 @@ package struct TopicRead: Sendable {
     package let topic: TopicName
     package let generation: UInt32
     package let mode: Mode
-    /// The most messages, and about the most bytes of payload, to return. The first message is always returned.
+    /// The maximum number of messages to return, and the approximate limit on their payload bytes. The first message is
+    /// always returned.
     package let messageLimit: Int
     package let byteLimit: Int
     /// Whether the reader is a queue group. A group receives only the copy of a message with the earliest time, even if
@@ -14,8 +15,8 @@ package struct TopicRead: Sendable {
 
     /// What to read, and in which order.
     package enum Mode: Sendable {
-        /// All messages after `cursor` that this node sequenced after `after`, in local sequence. Waits until this node
-        /// has appended everything up to `through`.
+        /// All messages after `cursor` that this node sequenced after `after`, ordered by local sequence number. Waits
+        /// until this node has appended everything up to `through`.
         case following(cursor: Cursor, after: UInt64, through: UInt64)
         /// Messages ordered by (time, origin): the first ones after `since`, or the newest if `since` is nil. Only
         /// messages before the time and origin in `before` are returned, so a client can page backwards even if that
@@ -54,7 +55,7 @@ package enum ReadStart: Equatable, Sendable {
     case cursor(Cursor)
     /// At the oldest retained message.
     case beginning
-    /// At the newest messages; the number says how many.
+    /// At the last N messages, where N is the associated value.
     case last(Int)
     /// At the first message with this time or a later one.
     case time(WallTime)
@@ -98,7 +99,7 @@ package struct TopicPage: Sendable {
     /// For `following`, the reader's new position. For `resolve`, the cursor of the start position. For `history`, the
     /// position after the last returned message.
     package var cursor: Cursor
-    /// For `following`: the local sequence up to which messages were read.
+    /// For `following`: the local sequence number up to which messages were read.
     package var reached: UInt64
     /// Whether there are more matching messages.
     package var more: Bool

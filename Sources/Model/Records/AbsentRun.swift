@@ -13,7 +13,7 @@ package struct AbsentRun: Equatable, Sendable {
         self.to = to
     }
 
-    /// Whether the record's position is in this run.
+    /// Whether the record's position is in this range.
     package func holds(_ record: Record) -> Bool {
         record.origin == origin && record.slot == slot && from <= record.position && record.position <= to
     }

@@ -84,7 +84,7 @@ package final class Message: Sendable, Equatable {
     /// The row data if the message belongs to a table; nil otherwise.
     package let row: RowVersion?
     /// For the deletion of a row: the row's last value, if it is known. It is sent to peers but never written to disk,
-    /// because a deletion is kept much longer than the deleted data may stay.
+    /// because a deletion is kept much longer than the deleted data may be retained.
     package let formerPayload: [UInt8]?
 
     package init(
@@ -165,7 +165,7 @@ package struct DepartureRecord: Sendable, Equatable {
     package let node: NodeID
     /// The name that the node had.
     package let name: String
-    /// The user who removed it; empty for an anonymous user.
+    /// The user who removed the node; empty for an anonymous user.
     package let user: String
 
     package init(node: NodeID, name: String, user: String) {

@@ -1,7 +1,7 @@
 /// How other members answered a request for records that the log has lost.
 package enum RepairOutcome: Sendable, Equatable {
-    /// All members were asked. What they did not send is gone.
+    /// All members were asked. Any records that they did not send are permanently lost.
     case settled
-    /// An unreachable member may have more.
+    /// An unreachable member may still have some of the records.
     case unavailable
 }

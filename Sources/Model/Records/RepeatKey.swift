@@ -3,7 +3,7 @@
 /// The id alone is not enough. Two anonymous clients, or two browser windows of one user, may both number their
 /// messages from 1.
 package struct RepeatKey: Hashable, Sendable {
-    /// Of a longer payload, only this many bytes and the length are compared.
+    /// Only this many leading bytes of a payload are compared, along with its length.
     private static let digestedBytes = 65_536
 
     private let topic: TopicName
@@ -33,8 +33,8 @@ package struct RepeatKey: Hashable, Sendable {
         digest = hasher.finalize()
     }
 
-    /// A hash of the same fields except the topic, which can be stored in a file. Returns nil for a message without an
-    /// id.
+    /// A hash that can be stored in a file. It covers all of the key's fields except the topic. Returns nil for a
+    /// message without an id.
     package static func hash(of message: Message, under secret: SipHash.Key) -> UInt64? {
         guard let messageID = message.messageID else { return nil }
         var hash = SipHash(key: secret)

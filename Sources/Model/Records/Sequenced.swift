@@ -1,7 +1,7 @@
-/// A record with its local sequence on this node and its effect here.
+/// A record, together with its local sequence number and its effect on this node.
 ///
-/// Every message is in several queues as such a value, so it must stay small. Fields that few records need are in a
-/// separate object.
+/// This struct is copied into several queues for every message, so it must stay small. Fields that few records need are
+/// in a separate object.
 package struct Sequenced: Sendable {
     /// 1, 2, 3 and so on for everything that this node has sequenced since it was created, including peers' records.
     package let sequence: UInt64
@@ -16,7 +16,7 @@ package struct Sequenced: Sendable {
     /// Whether this is only a marker: the memory topic's partition has reached this offset, and this node will never
     /// receive the missing messages before it.
     package let isLost: Bool
-    /// Whether no publisher waits for the record to be on disk. Its sync can then be delayed and combined with others.
+    /// Whether the record's sync can be delayed and batched, because no publisher is waiting for it.
     package let isSyncDeferred: Bool
     /// Whether the message is part of the initial state that a table subscriber receives.
     package var isSnapshot = false
@@ -34,7 +34,7 @@ package struct Sequenced: Sendable {
 
     /// - Parameters:
     /// - transition: how the record changed a topic's definition; nil if it did not.
-    /// - replacedReaders: who could read the version of a row that this one replaces on this node; nil if the record's
+    /// - replacedReaders: who could read the row version that this record replaces on this node; nil if the record's
     ///   own list of former readers applies.
     package init(
         sequence: UInt64, record: Record, transition: TopicTransition? = nil, isSilent: Bool = false,
@@ -53,7 +53,7 @@ package struct Sequenced: Sendable {
     /// How the record changed a topic's definition; nil if it did not.
     package var transition: TopicTransition? { effect?.transition }
 
-    /// Who could read the version of a row that this one replaces on this node; nil if the record's own list of former
+    /// Who could read the row version that this record replaces on this node; nil if the record's own list of former
     /// readers applies.
     package var replacedReaders: FormerReaders? { effect?.replacedReaders }
 }
@@ -69,7 +69,7 @@ package struct Draft: Sendable {
     package let timeToLive: Duration?
     package let payload: [UInt8]
     /// Whether the publisher waits for `replicated`. If the message is a duplicate of one from another origin, this
-    /// node cannot count the other's replicas, so it writes its own copy.
+    /// node cannot count the original's replicas, so it writes its own copy.
     package let needsOwnRecord: Bool
     /// Whether the publisher waits for `stored` or `replicated`.
     package let isAwaited: Bool
@@ -106,7 +106,8 @@ package struct Receipt: Equatable, Sendable {
     package let partition: Partition
     package let offset: UInt64
     package let time: HybridTime
-    /// The local sequence that acknowledgements wait for; 0 if the message is a duplicate that is already durable.
+    /// The local sequence number that acknowledgements wait for; 0 if the message is a duplicate that is already
+    /// durable.
     package let sequence: UInt64
     /// Whether the message is a duplicate, so that nothing was written.
     package let isRepeat: Bool

@@ -1,6 +1,6 @@
 import COpenSSL
 
-/// Replaces the forgotten name of a deleted topic: the first 96 bits of the name's SHA-256 hash.
+/// Stands in for the forgotten name of a deleted topic: the first 96 bits of the name's SHA-256 hash.
 ///
 /// Two names never have the same fingerprint by accident, and nobody can find a name with a given fingerprint.
 package struct TopicFingerprint: Hashable, Comparable, Sendable {
@@ -76,7 +76,7 @@ struct ForgottenNames: Equatable, Sendable {
             buckets[bucket][index].ended = max(buckets[bucket][index].ended, ended)
             return
         }
-        // By default, a full array doubles its capacity. An eighth more saves memory.
+        // By default, a full array doubles its capacity. Growing by an eighth saves memory.
         if buckets[bucket].count == buckets[bucket].capacity {
             buckets[bucket].reserveCapacity(buckets[bucket].count + buckets[bucket].count / 8 + 2)
         }

@@ -40,7 +40,7 @@ package struct Registry: Equatable, Sendable {
     /// The number of existing topics.
     package private(set) var liveCount = 0
 
-    /// The number of topics without system topics (`$…`).
+    /// The number of topics, excluding system topics (`$…`).
     package private(set) var publicCount = 0
 
     /// The number of deleted topics whose names are kept.
@@ -132,7 +132,7 @@ package struct Registry: Equatable, Sendable {
         return before == after ? nil : TopicTransition(name: name, before: before, after: after)
     }
 
-    /// Keeps the numbers of topics up to date. Counting on demand would block all publishes for too long.
+    /// Keeps the topic counts up to date. Counting on demand would block all publishes for too long.
     private mutating func count(_ entry: TopicEntry, _ change: Int) {
         if entry.generations.isEmpty { deletedCount += change }
         guard entry.live != nil else { return }

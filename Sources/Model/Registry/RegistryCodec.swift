@@ -77,8 +77,8 @@ extension Stamp {
 }
 
 extension Registry {
-    /// Encodes all topics and members, sorted. Removed members, schedules and fingerprints of deleted topics are included
-    /// only if the format version supports them.
+    /// Encodes all topics and members, sorted. Removed members, schedules and fingerprints of deleted topics are
+    /// included only if the format version supports them.
     package func encode(
         into writer: inout ByteWriter, withDepartures: Bool, withSchedules: Bool = false, withPurges: Bool = false
     ) {

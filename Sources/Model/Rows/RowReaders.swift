@@ -3,12 +3,12 @@ package struct RowReaders: Equatable, Sendable {
     package let users: [String]
     package let groups: [String]
 
-    /// The most users and groups together.
+    /// The maximum number of users and groups combined.
     package static let limit = 256
-    /// The longest total length of the names in bytes. Every node keeps them in memory for every row.
+    /// The maximum total length of the names in bytes. Every node keeps the names in memory for every row.
     package static let byteLimit = 4_096
 
-    /// Sorts the names and removes duplicates, so that equal sets are equal.
+    /// Sorts the names and removes duplicates, so that equal sets compare equal.
     package init(users: [String], groups: [String]) {
         self.users = Self.ordered(users)
         self.groups = Self.ordered(groups)

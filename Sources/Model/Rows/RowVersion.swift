@@ -19,8 +19,8 @@ package struct RowVersion: Equatable, Sendable {
 /// Orders the versions of a row. The version with the highest rank is the current one.
 ///
 /// The revision counts the writes to a row. So a write that was based on another one always wins, whatever the clocks
-/// say. If two writes did not know of each other, the later one by (time, origin) wins. The result does not depend on
-/// the order of arrival, so all nodes agree.
+/// say. If two writes were concurrent, the later one by (time, origin) wins. The result does not depend on the order of
+/// arrival, so all nodes agree.
 package struct RowRank: Comparable, Sendable {
     package let revision: UInt64
     package let stamp: Stamp
@@ -79,7 +79,7 @@ package enum RowEvent: String, Sendable {
     case delete
 }
 
-/// What a publisher wants to do with a row, and its rights.
+/// What a publisher wants to do with a row, and the publisher's rights.
 package struct RowDraft: Sendable {
     /// How the row's readers change.
     package enum Readers: Sendable {
@@ -106,7 +106,7 @@ package struct RowDraft: Sendable {
 }
 
 extension RowEvent {
-    /// The permission that is needed for this.
+    /// The permission that this event requires.
     package var right: PermissionMask.Rights {
         switch self {
         case .create: .create

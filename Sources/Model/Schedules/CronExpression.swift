@@ -16,7 +16,7 @@ package struct CronExpression: Equatable, Sendable {
     /// Whether a day must match both day fields, because one of them is `*`.
     private let needsBothDays: Bool
 
-    /// The longest expression in bytes.
+    /// The maximum length of an expression, in bytes.
     package static let limit = 256
 
     package init(_ text: String) throws(CronError) {

@@ -24,15 +24,15 @@ package struct Schedule: Equatable, Sendable {
         case publish(topic: TopicName, payload: [UInt8], event: String, key: String?)
     }
 
-    /// The longest name and the longest id in bytes.
+    /// The maximum lengths of a name and of an id, in bytes.
     package static let (nameBytes, idBytes) = (255, 64)
     /// The shortest and the longest interval: one second to one year.
     package static let intervals: ClosedRange<Duration> = .seconds(1) ... .seconds(31_536_000)
-    /// The most schedules in a cluster, and the most for one user who is not an admin.
+    /// The maximum number of schedules per cluster, and per non-admin user.
     package static let (limit, userLimit) = (1_000, 100)
-    /// The most schedule ids used within ``idMemory`` in a cluster, and by one user who is not an admin.
+    /// The maximum number of schedule ids that can be used within ``idMemory``: per cluster, and per non-admin user.
     package static let (idLimit, userIDLimit) = (100_000, 10_000)
-    /// How long a removed schedule counts for these limits: 30 days. An id can never be used again.
+    /// How long a removed schedule counts towards the id limits: 30 days. An id can never be used again.
     package static let idMemory: Duration = .seconds(30 * 86_400)
     /// The limits for schedules.
     package enum Limit: Equatable, Sendable {
@@ -51,7 +51,7 @@ package struct Schedule: Equatable, Sendable {
             }
         }
     }
-    /// The largest schedule in bytes, including the names of its creator's groups, roles and topics.
+    /// The maximum size of a schedule in bytes, including the names of its creator's groups, roles and topics.
     package static let bytes = 16_384
 
     package init(id: String, name: String, timing: Timing, action: Action, creator: Principal, created: WallTime) {
@@ -103,7 +103,7 @@ package struct ScheduleEntry: Equatable, Sendable {
     package private(set) var schedule: Schedule?
     /// The stamp of the creation, or of the earliest removal.
     package private(set) var stamp: Stamp
-    /// The creator, also after the removal. nil if this node has received only the removal.
+    /// The schedule's creator, kept even after removal. nil if this node has received only the removal.
     package private(set) var user: String?
 
     package init(_ change: ScheduleChange, stamp: Stamp) {

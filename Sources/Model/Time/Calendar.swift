@@ -1,11 +1,11 @@
-/// The current date and time for a process. It follows the system's clock but ignores short jumps.
+/// The current date and time for a process. It follows the system's clock but ignores short-lived jumps.
 ///
 /// The system's clock can jump: an operator sets it, a time server is wrong, or a virtual machine is moved. If the node
 /// followed a wrong jump at once, messages would expire and be deleted for good. So it accepts a jump only after some
 /// time. Until then it continues from the old time with a monotonic clock.
 package struct Calendar: Sendable {
-    /// Smaller differences between the system's clock and the calendar are followed at once: 1 s. This is well above
-    /// the 128 ms that a time server corrects in one step (RFC 5905 §11.2).
+    /// The calendar follows the system clock immediately if the two differ by less than this tolerance: 1 s. This is
+    /// well above the 128 ms that a time server corrects in one step (RFC 5905 §11.2).
     package static let tolerance: Duration = .seconds(1)
     /// How long a jump must last before it is accepted: 10 minutes.
     package static let adoptionDelay: Duration = .seconds(600)

@@ -8,7 +8,7 @@ package struct HybridTime: Hashable, Comparable, Sendable {
         self.rawValue = rawValue
     }
 
-    /// - Parameter milliseconds: milliseconds since 1970. Times after the year 10889 are limited to the latest possible
+    /// - Parameter milliseconds: milliseconds since 1970. Times after the year 10889 are clamped to the latest possible
     ///   one.
     package init(milliseconds: UInt64, counter: UInt16 = 0) {
         rawValue = min(milliseconds, .max >> 16) << 16 | UInt64(counter)
@@ -26,9 +26,9 @@ package struct HybridTime: Hashable, Comparable, Sendable {
     package static func < (left: HybridTime, right: HybridTime) -> Bool { left.rawValue < right.rawValue }
 }
 
-/// Creates timestamps that strictly increase and follow both the calendar and the timestamps of peers.
+/// Creates timestamps that strictly increase and follow both wall time and the timestamps of peers.
 package struct HybridClock: Sendable {
-    /// How far a peer's record can move this clock ahead of the calendar.
+    /// How far a peer's record can move this clock ahead of wall time.
     package static let maximumDrag: Duration = .milliseconds(500)
 
     /// The last timestamp that was created or received.
@@ -45,7 +45,7 @@ package struct HybridClock: Sendable {
         return last
     }
 
-    /// Updates the clock from a peer's timestamp, at most ``maximumDrag`` ahead of the calendar.
+    /// Advances the clock to a peer's timestamp, but no more than ``maximumDrag`` ahead of wall time.
     package mutating func observe(_ time: HybridTime, at wall: WallTime) {
         let limit = UInt64(clamping: (wall + Self.maximumDrag).milliseconds)
         last = max(last, min(time, HybridTime(milliseconds: limit)))

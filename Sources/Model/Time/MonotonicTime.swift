@@ -59,7 +59,7 @@ package struct WallTime: Comparable, Hashable, Sendable {
     }
 }
 
-/// The time of both clocks. It is passed to code that must not read a clock itself.
+/// A reading of both the monotonic clock and the wall clock. It is passed to code that must not read a clock itself.
 package struct Now: Sendable {
     package let monotonic: MonotonicTime
     package let wall: WallTime

@@ -1,21 +1,21 @@
 // The names are those of the IntegerUtilities module in swift-numerics.
 
 extension FixedWidthInteger {
-    /// The sum, limited to the range of the type.
+    /// The sum, clamped to the range of the type.
     package func addingWithSaturation(_ other: Self) -> Self {
         let (sum, overflows) = addingReportingOverflow(other)
         guard overflows else { return sum }
         return other < 0 ? .min : .max
     }
 
-    /// The difference, limited to the range of the type.
+    /// The difference, clamped to the range of the type.
     package func subtractingWithSaturation(_ other: Self) -> Self {
         let (difference, overflows) = subtractingReportingOverflow(other)
         guard overflows else { return difference }
         return other < 0 ? .max : .min
     }
 
-    /// The product, limited to the range of the type.
+    /// The product, clamped to the range of the type.
     package func multipliedWithSaturation(by other: Self) -> Self {
         let (product, overflows) = multipliedReportingOverflow(by: other)
         guard overflows else { return product }

@@ -40,7 +40,7 @@ package struct TokenBucket: Sendable {
         counted + .nanoseconds(level >= 0 ? 0 : (-level + perSecond - 1) / perSecond)
     }
 
-    /// When the next token will be available; in the past if there is one.
+    /// When the next token will be available; in the past if a token is available now.
     package var nextToken: MonotonicTime {
         let missing = Self.token - level
         return counted + .nanoseconds(missing <= 0 ? 0 : (missing + perSecond - 1) / perSecond)

@@ -58,7 +58,7 @@ package struct FilterTree<Value> {
 
     /// The filters that start with the same levels.
     fileprivate struct Node {
-        /// Filters that end at this node; before a split, also the longer ones.
+        /// Filters that end at this tree node. Until the node splits, it also holds the longer filters.
         var filters: [TopicFilter: Value] = [:]
         var children: [Substring: Node] = [:]
 

@@ -19,7 +19,8 @@ package struct TopicDefinition: Equatable, Sendable {
     package let durability: Durability
     /// The user who created the topic; empty for an anonymous user.
     package let owner: String
-    /// The creator's groups. The group permissions of the mask apply to their members. At most ``maximumGroups``.
+    /// The creator's groups. Users in these groups get the group rights of the permission mask. At most
+    /// ``maximumGroups``.
     package let groups: [String]
     package let created: HybridTime
     package let creator: Origin
@@ -44,7 +45,7 @@ package struct TopicDefinition: Equatable, Sendable {
 
     /// Whether this topic contains dead letters of `source`, and not of an earlier topic with the same name.
     ///
-    /// A dead-letter topic has at least the generation of its source.
+    /// A dead-letter topic's generation is at least that of its source.
     package func keepsDeadLetters(of source: TopicDefinition) -> Bool {
         name == source.name.deadLetters && generation >= source.generation
     }

@@ -3,7 +3,7 @@
 package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let text: String
 
-    /// The longest name in bytes of UTF-8.
+    /// The maximum length of a name, in bytes of UTF-8.
     package static let maximumLength = 255
 
     package init(_ text: String) throws(TopicNameError) {
@@ -23,7 +23,7 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     /// The prefix of dead-letter topics. The rest of the name is the topic that the messages come from.
     package static let deadLetterPrefix = "$dead/"
 
-    /// The longest name of a topic that can have a dead-letter topic, in bytes of UTF-8.
+    /// The maximum name length of a topic that can have a dead-letter topic, in bytes of UTF-8.
     package static let maximumLengthWithDeadLetters = maximumLength - deadLetterPrefix.utf8.count
 
     /// The name of this topic's dead-letter topic; nil if it would be longer than ``maximumLength``.
@@ -79,8 +79,8 @@ package enum TopicNameError: Error, Equatable, Sendable, CustomStringConvertible
 }
 
 extension String {
-    /// The levels of a topic name or filter. Splits at the UTF-8 level, because a slash followed by a combining mark is
-    /// a single `Character`.
+    /// The levels of a topic name or filter. Splits on UTF-8 bytes, because a slash followed by a combining mark is a
+    /// single `Character`.
     package var topicLevels: [Substring] {
         utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false).map { Substring($0) }
     }
@@ -118,8 +118,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
         levels = []
     }
 
-    /// The levels before the first wildcard. All matching names are below this one. nil if there is no wildcard, or if
-    /// the first level is one.
+    /// The levels before the first wildcard. All matching names are under this prefix. nil if the filter has no
+    /// wildcard or starts with a wildcard.
     package var literalParent: TopicName? {
         guard let first = levels.firstIndex(where: { $0 == "+" || $0 == "#" }), first > 0 else { return nil }
         return TopicName(checked: levels[..<first].joined(separator: "/"))

@@ -6,7 +6,7 @@ package struct CallID: Hashable, Sendable {
     package init(_ number: Int) { self.number = number }
 }
 
-/// Identifies a subscription of the caller.
+/// Identifies one of the caller's subscriptions.
 package struct FollowerID: Hashable, Comparable, Sendable {
     package let number: Int
     package init(_ number: Int) { self.number = number }
@@ -31,7 +31,7 @@ package enum Effect: Sendable {
     case tell(FollowerID, Delivery)
     /// Call a responder with a request.
     case respond(FollowerID, JSONView)
-    /// Notify everyone who observes the client.
+    /// Notify the client's observers.
     case notify(Notice)
 }
 
@@ -41,9 +41,9 @@ package enum Delivery: Sendable {
     case gap(Gap)
     case presence(Presence)
     case typing([Member])
-    /// The position has changed without a message.
+    /// The subscription's position has changed without a message.
     case moved(Movement)
-    /// A node delivers messages now. `missed` is the number of messages lost since the last position.
+    /// A node has started or resumed delivery. `missed` is the number of messages lost since the last position.
     case resumed(isRecovered: Bool, missed: Int)
     /// The subscription has ended. The error is `nil` if the caller ended it.
     case ended(RoostError?)
@@ -51,10 +51,10 @@ package enum Delivery: Sendable {
 
 /// A change of a subscription's position.
 package enum Movement: Sendable {
-    /// Forward to these offsets, by topic.
+    /// The position advances to these offsets, keyed by topic.
     case advanced([String: Offsets])
-    /// To these offsets, which may be lower. This happens if a node lacks versions of a table's rows. It sends them
-    /// again later.
+    /// The position is reset to these offsets, which may be lower. This happens if a node is missing some versions of a
+    /// table's rows. The node resends those versions once it has them.
     case replaced(topic: String, Offsets)
     /// The positions in these partitions are removed.
     case forgotten(topic: String, partitions: [String])

@@ -26,7 +26,7 @@ struct FeedRequest {
     enum Purpose {
         /// A follower's first subscribe. `isShared` is true if other followers may receive the same messages.
         case start(FollowerID, isShared: Bool)
-        /// Gets the topic's current position, for a follower that starts with new messages.
+        /// Gets the topic's current position, for a follower that wants only new messages.
         case locate(FollowerID)
         /// Subscribes from the earliest position of all followers.
         case resume

@@ -6,7 +6,7 @@ import NIOCore
 package struct SubscriptionOptions: Sendable {
     package var since: JSONValue?
     package var filters: [String: JSONValue] = [:]
-    /// Whether the connection becomes a member of the topic, and receives changes of the other members.
+    /// Whether the connection becomes a member of the topic, and receives presence updates about the other members.
     package var presence = false
     /// Whether the connection answers requests on the topic.
     package var respond = false
@@ -19,7 +19,7 @@ package struct SubscriptionOptions: Sendable {
     package init(respond: Bool = false) { self.respond = respond }
 }
 
-/// One subscription of the caller. Remembers the position, and decides which arriving messages are new.
+/// One of the caller's subscriptions. Tracks its position, and decides which incoming messages are new.
 struct Follower {
     /// How long other nodes may take to learn that a topic was deleted.
     static let spread = Duration.seconds(60)
@@ -33,9 +33,9 @@ struct Follower {
     /// Whether there is a position to resume from.
     var isStarted = false
     private(set) var places: [String: Offsets] = [:]
-    /// The cursor from which the caller continued, by topic.
+    /// The cursor that the caller passed as `since`, by topic.
     private let start: [String: Offsets]
-    /// When the messages were published that this subscription has received.
+    /// The publish times of the messages that this subscription has recently received.
     private var recent = RecentMessages<Date>()
     private var tables: Set<String> = []
     private var endedTopics: [(topic: String, time: Duration, partitions: [String])] = []
@@ -59,10 +59,10 @@ struct Follower {
         places[topic, default: [:]].advance(to: cursor)
     }
 
-    /// Applies the cursor with which a node resumes a topic. Returns whether it has replaced the position.
+    /// Applies the cursor from which a node resumes a topic. Returns whether the cursor replaced the stored position.
     ///
-    /// Only a table's position is replaced. A node may lack versions of rows that another node has already sent. It
-    /// sends them again when it receives them.
+    /// Only a table's position is replaced. The new node may be missing row versions that the previous node already
+    /// delivered. The new node resends those versions once it has them.
     mutating func resume(_ topic: String, at cursor: Offsets) -> Bool {
         guard tables.contains(topic) else { return false }
         places[topic] = [:]
@@ -73,7 +73,7 @@ struct Follower {
     /// Records that a topic was deleted. Its position is kept until all nodes know of the deletion. Otherwise a node
     /// that still has the topic would send it again from the start.
     ///
-    /// Returns the positions that are removed now.
+    /// Returns the positions of previously deleted topics that this call discards.
     mutating func topicEnded(_ topic: String, at now: Duration) -> [Movement] {
         guard let place = places[topic] else { return [] }
         endedTopics.removeAll { $0.topic == topic }
@@ -91,14 +91,15 @@ struct Follower {
 
     /// The result of checking a message that has arrived.
     enum Verdict {
-        /// The subscription has already received it.
+        /// The subscription has already received the message.
         case seen
-        /// It is new. `gap` has the messages missing before it, and `isWanted` says whether it matches the filters.
+        /// The message is new. `gap` describes any messages missing before it, and `isWanted` says whether it matches
+        /// the filters.
         case new(gap: Gap?, isWanted: Bool)
     }
 
-    /// Checks an event, and advances the position past it. All subscriptions of a client share `copies`, including those
-    /// that have ended.
+    /// Checks an event, and advances the position past it. `copies` is shared by all of the client's subscriptions, and
+    /// keeps its entries after a subscription ends.
     mutating func accept(_ event: Event, _ copies: inout RecentMessages<Copies>) -> Verdict {
         if event.revision != nil {
             // For rows, the node decides which version is current, so offsets are not compared.
@@ -118,17 +119,17 @@ struct Follower {
         return .new(gap: gap, isWanted: wants(event) && !isRepeated(event, &copies))
     }
 
-    /// Whether a message came before from another partition; remembers it if not.
+    /// Whether a copy of this message has already arrived from another partition. If not, records the message.
     ///
     /// If a node fails before it has replicated a message, the publisher sends the message again to another node. A
-    /// subscriber that also moves there can receive both copies, and no node can detect this.
+    /// subscriber that also fails over to that node can receive both copies, and no node can detect this.
     private mutating func isRepeated(_ event: Event, _ copies: inout RecentMessages<Copies>) -> Bool {
         guard let digest = event.repeatDigest else { return false }
         let time = event.timestamp
         if let earlier = recent[digest], time.isNear(earlier) { return true }
         var known = copies[digest] ?? Copies(time: time)
         if !time.isNear(known.time) { known = Copies(time: time) }
-        // Another subscription may have received a copy before this one continued from its cursor.
+        // An earlier subscription may have received a copy that precedes this subscription's start cursor.
         let start = start[event.topic] ?? [:]
         if known.places.contains(where: { $0.value <= start.offset(of: $0.key) }) { return true }
         known.places[event.partition] = event.offset
@@ -154,9 +155,9 @@ struct Copies {
     var places: Offsets = [:]
 }
 
-/// A value for each of the newest messages that have an id, by ``Event/repeatDigest``.
+/// A bounded cache with one value per recent message, keyed by ``Event/repeatDigest``. Covers only messages with an id.
 struct RecentMessages<Value> {
-    /// The most values that are stored. The oldest is removed first.
+    /// The maximum number of entries. The oldest entry is evicted first.
     private static var limit: Int { 10_000 }
 
     private var values: [Int: Value] = [:]
@@ -173,14 +174,14 @@ struct RecentMessages<Value> {
 }
 
 extension Event {
-    /// The same for all copies of a message; `nil` if its publisher gave it no id.
+    /// A hash shared by all copies of a message; `nil` if the publisher set no message id.
     fileprivate var repeatDigest: Int? {
         guard let messageID else { return nil }
         var hasher = Hasher()
         hasher.combine(topic)
         hasher.combine(user)
         hasher.combine(messageID)
-        // A node's ids are unique; a client's may be counters.
+        // Ids generated by a node are unique. A client's ids may be simple counters, so hash the content too.
         if !source.isEmpty, !user.hasPrefix("$") {
             hasher.combine(name)
             hasher.combine(key)
@@ -191,6 +192,6 @@ extension Event {
 }
 
 extension Date {
-    /// Whether two messages of one publisher with one id are close enough to be the same: within the nodes' own window.
+    /// Whether two publish times are within the nodes' deduplication window (5 minutes) of each other.
     fileprivate func isNear(_ other: Date) -> Bool { abs(timeIntervalSince(other)) <= 300 }
 }

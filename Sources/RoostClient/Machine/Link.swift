@@ -1,8 +1,8 @@
 import JSON
 
-/// The state of the connection that all parts of the machine share: requests to the node, and effects.
+/// The connection state shared by all parts of the state machine: requests to the node, and effects.
 struct Link {
-    /// The most former connections of this client to remember. They are left out of lists of members.
+    /// How many of this client's previous connections to remember. They are omitted from topic member lists.
     private static let formerLimit = 100
 
     var now = Duration.zero
@@ -40,7 +40,7 @@ struct Link {
         unsettled[follower] = (call, deadline)
     }
 
-    /// Records that a subscription is active now, and returns from its `subscribe`.
+    /// Marks a subscription as active, and completes its `subscribe` call.
     mutating func followerStarted(_ follower: FollowerID) {
         guard let (call, _) = unsettled.removeValue(forKey: follower) else { return }
         perform(.settle(call, .success(nil)))

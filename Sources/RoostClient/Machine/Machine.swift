@@ -1,7 +1,7 @@
 import Foundation
 import JSON
 
-/// The state machine of a client, without sockets, clock and randomness.
+/// The client's state machine. It has no sockets, clock or randomness of its own.
 ///
 /// ``step(at:_:)`` is the only entry point. It returns effects to execute in order. ``deadline`` says when to call it
 /// again.
@@ -22,15 +22,15 @@ package struct Machine {
         case setPresence(CallID, topic: String, JSONValue)
         /// Drops a call whose task was cancelled.
         case cancel(CallID)
-        /// Sends a new token. If a refused token is the reason that there is no session, the client reconnects.
+        /// Sends a new token. Reconnects if the client has no session because its previous token was refused.
         case authenticate(String?)
-        /// Whether there is a function that fetches tokens.
+        /// Whether the client has a token provider.
         case canRenewToken(Bool)
         case close
 
         // Inputs from the socket.
         /// The token has arrived, and the connection is being opened. The timeout starts only now, because a login may
-        /// take long.
+        /// take a long time.
         case dialing
         case opened(token: String?)
         case received([UInt8])
@@ -40,7 +40,7 @@ package struct Machine {
 
     /// How a request is sent.
     package struct RequestOptions: Sendable {
-        /// Whether the request is never sent a second time.
+        /// Whether the request is sent at most once.
         package var isSentOnce = false
         /// Whether the node sends no response.
         package var isSilent = false
@@ -66,27 +66,28 @@ package struct Machine {
 
     private enum Phase { case connecting, connected, unauthorized, closed }
 
-    /// In the order in which timers with the same time fire.
+    /// Timers that are due at the same time fire in this order.
     private enum Timer: Int, CaseIterable { case abandon, checkSilence, connect, renew, discover, sweep }
 
     /// The maximum delay before the first retry. It doubles with each failure.
     private static let backOffBase = Duration.milliseconds(200)
-    /// The upper limit of that delay, and of a delay that a node asks for.
+    /// The cap on the retry delay, including a delay that a node requests.
     private static let backOffLimit = Duration.seconds(15)
-    /// The timeout until there is a session: for addresses from the caller, and for discovered ones.
+    /// The timeouts for establishing a session: one for the caller's addresses, and one for discovered addresses.
     private static let connectLimit = Duration.seconds(10)
     private static let discoveredLimit = Duration.seconds(2)
-    /// The client sends a ping after this time without a message, and disconnects after the same time again.
+    /// The client sends a ping after this much silence, and disconnects if the silence lasts twice as long.
     private static let silenceLimit = Duration.seconds(15)
-    /// After a connection of this duration, the retry delay starts at its minimum again.
+    /// A connection that lasts this long resets the retry delay to its minimum.
     private static let stable = Duration.seconds(5)
-    /// The minimum time between two renewals of a token. Some tokens expire sooner than the node's warning.
+    /// The minimum time between two renewals of a token. A token's lifetime may be shorter than the node's expiry
+    /// warning period.
     private static let renewal = Duration.seconds(5)
     /// The interval at which the client asks for the cluster's nodes.
     private static let discovery = Duration.seconds(30)
     /// The interval at which timeouts are checked and resumes are retried.
     private static let sweep = Duration.milliseconds(500)
-    /// The most failures that are counted. The delay has reached its maximum before that.
+    /// The cap on the failure count. The retry delay reaches its maximum before the count reaches this cap.
     private static let failureLimit = 16
 
     private var link: Link
@@ -95,7 +96,7 @@ package struct Machine {
     private var timers: [Timer: Duration] = [.connect: .zero]
     private let chance: @Sendable () -> Double
     private var settings: Settings
-    /// The error for all calls, if no calls are accepted.
+    /// If set, every call fails with this error.
     private var refusal: RoostError?
 
     /// The addresses. The first `givenCount` are from the caller, the others were discovered.
@@ -128,7 +129,7 @@ package struct Machine {
         link = Link(timeout: settings.timeout)
     }
 
-    /// When to call ``step(at:_:)`` again if there is no input before.
+    /// When to call ``step(at:_:)`` again if no input arrives first.
     package var deadline: Duration? { timers.values.min() }
 
     /// Fires the timers that are due, and then processes the input.
@@ -248,7 +249,7 @@ package struct Machine {
         case "drain": askedWait = frame["data"]?["retryAfterMs"]?.integer.map { .milliseconds($0) }
         case "auth": expiring(frame)
         case "error": link.report(RoostError(frame))
-        default: break  // a later version's frame
+        default: break  // a frame type from a newer protocol version
         }
     }
 
@@ -279,7 +280,7 @@ package struct Machine {
         if settings.canRenewToken { start(.renew, after: max(.zero, renewedAt + Self.renewal - link.now)) }
     }
 
-    /// Delivers the result of a request to its origin.
+    /// Delivers a request's result to whoever made the request.
     private mutating func deliverResult(_ request: Request, _ outcome: Result<JSONView?, RoostError>) {
         switch request.origin {
         case .call(let call): link.perform(.settle(call, outcome.map { $0.map(JSONValue.init) }))
@@ -383,11 +384,11 @@ package struct Machine {
         }.view
     }
 
-    /// Handles a token that was refused or could not be fetched: waiting calls fail. With a fixed token, the client then
-    /// waits for a new one. With a function for tokens, it connects again and calls the function again.
+    /// Handles a token that was refused or could not be fetched: pending calls fail. With a fixed token, the client
+    /// then waits for a new one. With a token provider, the client reconnects and calls the provider again.
     ///
-    /// The code 1006 means that the function has failed. If the client was connected before, calls then keep waiting, as
-    /// in an outage.
+    /// Code 1006 means that the token provider failed. In that case, if the client has connected before, calls stay
+    /// pending as they do during an outage.
     private mutating func unauthorized(_ error: RoostError, _ code: Int = 1008) {
         guard settings.canRenewToken else { return stop(.unauthorized, error) }
         if code == 1006, connectedAt != nil { link.report(error) } else { refuseAll(error) }
@@ -434,7 +435,7 @@ package struct Machine {
         let wait = asked.map { min($0, Self.backOffLimit) } ?? bound * chance()
         failures = min(failures + 1, Self.failureLimit)
         if turn >= givenCount, session == nil {
-            nodes.remove(at: turn)  // it was discovered, and may be out of reach from here
+            nodes.remove(at: turn)  // a discovered address may be unreachable from this client
         } else {
             turn += 1
         }

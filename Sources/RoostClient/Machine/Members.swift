@@ -1,6 +1,6 @@
 import JSON
 
-/// The members of one topic, and who of them is typing.
+/// The members of one topic, and which of them are typing.
 struct Members {
     private var order: [String] = []
     private var members: [String: Member] = [:]
@@ -8,14 +8,14 @@ struct Members {
     private(set) var typists: [Member] = []
     /// The state that this client has set; `nil` if it has set none.
     var state: JSONValue?
-    /// Identifies the request for the list that is in flight. Changes that arrive before the response are ignored,
+    /// Identifies the in-flight request for the member list. Changes that arrive before the response are ignored,
     /// because the list includes them.
     var ticket: Int?
 
     /// Whether only the number of members is known, because there are too many.
     var isCrowd: Bool { count > members.count }
 
-    /// Replaces the list with the node's, and returns the changes. Large topics have only a count.
+    /// Replaces the member list with the list from the node, and returns the changes. Large topics have only a count.
     mutating func replace(_ list: [Member], count: Int, former: Set<String>) -> Presence {
         let now = list.filter { !former.contains($0.connection) }
         let before = members
@@ -28,7 +28,7 @@ struct Members {
             changed: now.filter { each in before[each.connection].map { $0.state != each.state } ?? false })
     }
 
-    /// Applies a change of one member. Returns the change, or `nil` if it was already known.
+    /// Applies a change to one member. Returns the change, or `nil` if it was already known.
     mutating func update(_ event: String, _ data: JSONView, former: Set<String>) -> Presence? {
         if event == "count" {
             members = [:]
@@ -56,7 +56,7 @@ struct Members {
         if isTyping { typists.append(member) }
     }
 
-    /// Removes all typing members. Returns whether there were any.
+    /// Clears all typing indicators. Returns whether anyone was typing.
     mutating func forgetTypists() -> Bool {
         defer { typists = [] }
         return !typists.isEmpty

@@ -6,7 +6,7 @@ struct Request {
     /// Who made the request and receives its result.
     enum Origin {
         case call(CallID)
-        /// A change or a query of a subscription on the node.
+        /// A request that changes or queries a subscription on the node.
         case feed(FeedRequest)
         /// A request for a topic's members.
         case members(topic: String, ticket: Int)
@@ -20,7 +20,7 @@ struct Request {
     /// The encoded message.
     let text: [UInt8]
     let deadline: Duration
-    /// Whether the request is never sent a second time.
+    /// Whether the request is sent at most once.
     let isSentOnce: Bool
     /// Whether the node sends no response.
     let isSilent: Bool
@@ -31,17 +31,16 @@ struct Request {
     var isInternal: Bool { if case .call = origin { false } else { true } }
 }
 
-/// The requests that wait to be sent or answered, in the order of the calls.
+/// The queued and in-flight requests, in call order.
 ///
-/// A single bad request could make every node close the connection, and block all other requests. To find it, every
-/// request that is in flight when a connection ends gets a strike. If the close code blames the client, all of them
-/// become suspects at once. Suspects are sent one at a time. So the bad request is found and fails after a few
-/// connections, and the others continue.
+/// A single bad request could make every node close the connection, and block all other requests. To identify the bad
+/// request, every request that is in flight when a connection ends gets a strike. If the close code blames the client,
+/// all in-flight requests become suspects immediately. Suspects are sent one at a time. So the bad request is found and
+/// fails after a few connections, and the others continue.
 struct Outbox {
-    /// The most requests in flight. Nodes refuse more than 10,000.
+    /// The maximum number of requests in flight. Nodes refuse more than 10,000.
     static let window = 1_000
-    /// Close codes that blame the client: for a violation of the protocol, or for the type, encoding or size of a
-    /// message.
+    /// Close codes that blame the client: a protocol violation, or a message with an invalid type, encoding or size.
     static let blame: Set<Int> = [1002, 1003, 1007, 1009]
     /// A request with this many strikes is sent alone, so that only the bad request gets more strikes.
     static let suspect = 2
@@ -98,8 +97,8 @@ struct Outbox {
         return ping.flatMap { sent.removeValue(forKey: $0.number) }
     }
 
-    /// Handles the end of a connection. Requests that may be sent again return to the front of the queue, in order. The
-    /// others are returned. If the end was expected, there are no strikes.
+    /// Handles a disconnect. Moves retryable requests to the front of the queue, in order, and returns the rest. An
+    /// expected disconnect adds no strikes.
     mutating func disconnected(code: Int, isExpected: Bool) -> [Request] {
         var inFlight = sent.values.sorted { $0.number < $1.number }
         let isAlone = inFlight.count == 1
@@ -128,14 +127,14 @@ struct Outbox {
         return removed
     }
 
-    /// Removes a call that was not sent yet, because its task was cancelled.
+    /// Removes an unsent call whose task was cancelled.
     mutating func cancel(_ call: CallID) {
         if let index = queued.firstIndex(where: { if case .call(call) = $0.origin { true } else { false } }) {
             queued.remove(at: index)
         }
     }
 
-    /// Removes the waiting requests, so that others can go first. ``append(_:)`` adds them again.
+    /// Removes the queued requests, so that other requests can go first. Requeue them with ``append(_:)``.
     mutating func withdrawQueued() -> CircularBuffer<Request> {
         defer { queued = CircularBuffer() }
         return queued

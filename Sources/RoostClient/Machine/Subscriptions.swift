@@ -1,13 +1,13 @@
 import JSON
 
-/// Manages the subscriptions of the caller (*followers*) and those on the node (*feeds*).
+/// Manages the caller's subscriptions (*followers*) and the subscriptions on the node (*feeds*).
 ///
 /// All followers of a topic or wildcard share one feed. A node sends each topic once per connection, from one position,
-/// even if several feeds match it. If a new follower starts at another position, it moves that position for all. Then
-/// the client subscribes again from the earliest position of all followers, and each follower skips the messages that
-/// it has already received.
+/// even if several feeds match it. A new follower that starts elsewhere therefore moves the position for every
+/// follower. The client then resubscribes from the earliest position of all followers, and each follower skips the
+/// messages that it has already received.
 struct Subscriptions {
-    /// How many times a resume is tried at a node that does not know the topic yet. There are two tries per second.
+    /// How many times to try resuming on a node that does not know the topic yet. The client tries twice per second.
     static let resumeAttempts = 60
     /// Errors after which a resume is tried again.
     static let transient: Set<RoostError.Code> = [
@@ -21,20 +21,20 @@ struct Subscriptions {
     private var wildcards: [String] = []
     private var lastNumber = 0
     private var copies = RecentMessages<Copies>()
-    /// Followers that wait until no feed which shares messages with theirs is being changed.
+    /// Followers waiting to start. Each waits until all feeds that overlap its feed have no change in progress.
     private var joining: [FollowerID] = []
     /// Paused followers that have left their feed until their readers have caught up.
     private var absent: [FollowerID] = []
     /// Feeds that are resumed when no related feed is busy. A node may process a connection's subscribes in any order,
     /// and the last one determines the position of a topic.
     private var deferred: [String] = []
-    /// Feeds whose position is currently right for only one follower. Their messages are ignored until the position has
-    /// been corrected.
+    /// Feeds whose position was moved to suit a single follower. Their messages are ignored until the position is
+    /// corrected.
     private var moved: Set<String> = []
 
     private var feedsInOrder: [Feed] { feeds.values.sorted { $0.number < $1.number } }
 
-    // MARK: What the caller wants
+    // MARK: Caller actions
 
     /// Adds a follower. Returns an error if that is not possible.
     mutating func add(_ id: FollowerID, _ follower: Follower, _ link: inout Link) -> RoostError? {
@@ -68,7 +68,7 @@ struct Subscriptions {
         for id in absent { remove(id, nil, &link) }
     }
 
-    /// Pauses a follower whose reader is too slow. It receives no messages until it proceeds, and then continues from
+    /// Pauses a follower whose reader is too slow. The follower receives no messages until `proceed` resumes it from
     /// its position.
     mutating func pause(_ id: FollowerID, _ link: inout Link) {
         guard let follower = followers[id], !follower.isPaused else { return }
@@ -82,7 +82,7 @@ struct Subscriptions {
         left(follower.topic, &link)
     }
 
-    /// Continues a follower whose reader has caught up.
+    /// Resumes a follower whose reader has caught up.
     mutating func proceed(_ id: FollowerID, _ link: inout Link) {
         guard followers[id]?.isPaused == true else { return }
         followers[id]?.isPaused = false
@@ -91,8 +91,8 @@ struct Subscriptions {
         startNext(&link)
     }
 
-    /// Stores this client's state in a topic. Returns whether the state will be sent when the subscription becomes
-    /// active.
+    /// Stores this client's presence state for a topic. Returns whether the state will be sent when the subscription
+    /// becomes active.
     mutating func setPresence(_ state: JSONValue, in topic: String) -> Bool {
         guard let feed = feeds[topic] else { return false }
         feeds[topic]?.members.state = state
@@ -122,7 +122,7 @@ struct Subscriptions {
         for id in followers.keys { followers[id]?.isLive = false }
     }
 
-    /// Tries failed resumes again. Called twice per second.
+    /// Retries failed resumes. Called twice per second.
     mutating func retry(_ link: inout Link) {
         isWaiting = false
         for feed in feedsInOrder where feeds[feed.topic]?.isWaiting == true { resume(feed.topic, &link) }
@@ -166,7 +166,7 @@ struct Subscriptions {
         }
     }
 
-    /// Handles the end of a topic on the node, for any of the subscriptions that match it.
+    /// Handles the node's notice that it has stopped delivering a topic. Applies to all matching subscriptions.
     mutating func receivedEnd(_ frame: JSONView, _ link: inout Link) {
         guard let topic = frame["topic"]?.string else { return }
         let error = RoostError(frame)
@@ -239,7 +239,7 @@ struct Subscriptions {
         if feeds[topic]?.followers.contains(id) == false { feeds[topic]?.followers.append(id) }
     }
 
-    /// Handles that a follower has left a feed. The last one ends the feed.
+    /// Updates a feed after a follower has left. Ends the feed if no followers remain.
     private mutating func left(_ topic: String, _ link: inout Link) {
         guard let feed = feeds[topic] else { return }
         guard feed.followers.isEmpty else { return check(topic, &link) }
@@ -261,7 +261,7 @@ struct Subscriptions {
         for id in feeds[topic]?.followers ?? [] { remove(id, error, &link) }
     }
 
-    /// Starts waiting followers and resumes in order, unless a related feed is busy.
+    /// Runs deferred resumes, then starts waiting followers in order. Skips any for which a related feed is busy.
     private mutating func startNext(_ link: inout Link) {
         guard link.isConnected else { return }
         for topic in deferred where deferred.contains(topic) { resume(topic, &link) }
@@ -284,8 +284,8 @@ struct Subscriptions {
         if follower.isStarted { return resume(topic, &link) }
         let isShared = !sharing(topic).isEmpty
         if isShared, follower.options.since == nil, !isWildcard(topic) {
-            // The other followers may still be reading old messages. So a subscribe without a position, which would
-            // start with new messages, is not possible.
+            // The other followers may still be reading old messages. Subscribing without a position would skip those
+            // messages, so look up the topic's current position first.
             ask(topic, "get-topic", ["topicName": JSONValue(stringLiteral: topic)], .locate(id), &link)
         } else {
             let attributes = plan(topic, since: follower.options.since)
@@ -341,7 +341,7 @@ struct Subscriptions {
         if case .failure(let error) = outcome, error.code == .disconnected, strikes > 0 {
             feeds[topic]?.strikes = strikes
             if strikes >= Outbox.guilty { end(topic, error, &link) }
-            return  // the next node is asked anew
+            return  // the request is retried on the next node
         }
         feeds[topic]?.strikes = 0
         guard link.isConnected else { return }
@@ -389,7 +389,7 @@ struct Subscriptions {
     }
 
     private mutating func resumed(_ topic: String, _ data: JSONView?, _ link: inout Link) {
-        if deferred.contains(topic) { return }  // the place has changed since
+        if deferred.contains(topic) { return }  // the position has changed since the request
         moved.remove(topic)
         feeds[topic]?.attempts = 0
         let cursors = cursors(data, topic)
@@ -399,8 +399,8 @@ struct Subscriptions {
                     link.tell(id, .moved(.replaced(topic: topic, cursor)))
                     continue
                 }
-                // The node received the earliest position of all followers. Only complete partitions apply to every
-                // follower.
+                // The node resumed from the earliest position of all followers, so only the partitions marked complete
+                // apply to every follower.
                 let complete = cursor.filter { $0.value == Offsets.complete }
                 if !complete.isEmpty { advance(id, [topic: complete], &link) }
             }
@@ -426,7 +426,7 @@ struct Subscriptions {
         link.tell(id, .resumed(isRecovered: data?["recovered"]?.bool ?? true, missed: missed))
     }
 
-    /// Marks a feed's followers as active, except those that still wait for their own position.
+    /// Marks a feed's followers as active, except those that are still waiting for their start position.
     private mutating func delivering(_ topic: String, _ link: inout Link) {
         var wantsPresence = false
         for id in feeds[topic]?.followers ?? [] {
@@ -490,7 +490,7 @@ struct Subscriptions {
         }
     }
 
-    /// Returns the feeds that may receive the same messages as a topic or wildcard, including its own.
+    /// Returns the feeds that may overlap a topic or wildcard, including the feed for `topic` itself.
     private func related(_ topic: String) -> [String] {
         let candidates: [String]
         let isWild = isWildcard(topic)
@@ -505,12 +505,13 @@ struct Subscriptions {
         }
     }
 
-    /// Returns the followers with a position that may receive the same messages as a topic or wildcard.
+    /// Returns the followers that already have a position and may overlap a topic or wildcard.
     private func sharing(_ topic: String) -> [FollowerID] {
         related(topic).flatMap { feeds[$0]?.followers ?? [] }.filter { followers[$0]?.isStarted == true }
     }
 
-    /// Returns the earliest position of all followers of a topic, or of each topic that a wildcard matches.
+    /// Returns the earliest position among a topic's followers. For a wildcard, returns one position per matching
+    /// topic.
     private func earliestPlace(_ filter: String) -> JSONValue {
         let sharing = sharing(filter).compactMap { followers[$0] }
         func earliest(_ topic: String) -> Offsets {
@@ -581,7 +582,7 @@ struct Subscriptions {
 }
 
 extension RoostError {
-    /// Creates the error in a response or message.
+    /// Creates an error from a node's response or message.
     init(_ frame: JSONView) {
         self.init(Code(rawValue: frame["code"]?.string ?? "REFUSED"), frame["error"]?.string ?? "refused without words")
     }

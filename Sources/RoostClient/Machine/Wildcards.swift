@@ -1,4 +1,4 @@
-/// Whether a text is a wildcard: it contains `+` or `#`.
+/// Whether a string is a wildcard: it contains `+` or `#`.
 func isWildcard(_ topic: String) -> Bool { topic.utf8.contains { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") } }
 
 /// Whether a filter matches a topic. `+` matches one level, and a final `#` matches all remaining levels.

@@ -5,7 +5,7 @@ import NIOSSL
 
 /// The reason why a connection to a node failed.
 package enum ConnectFailure: Error, Sendable, CustomStringConvertible {
-    /// The host is unknown or unreachable, or the node refuses the connection. Has the operating system's message.
+    /// The host is unknown or unreachable, or the node refuses the connection. Carries the operating system's message.
     case unreachable(String)
     /// The node's certificate was not issued by a trusted authority.
     case certificateNotTrusted
@@ -18,7 +18,7 @@ package enum ConnectFailure: Error, Sendable, CustomStringConvertible {
     /// The node sent an HTTP status instead of a WebSocket handshake. `retryAfter` is in seconds.
     case refused(status: Int, retryAfter: Int?)
 
-    /// A phrase for users.
+    /// A user-facing description.
     package var description: String {
         switch self {
         case .unreachable(let reason), .handshakeFailed(let reason): reason
@@ -29,7 +29,7 @@ package enum ConnectFailure: Error, Sendable, CustomStringConvertible {
         }
     }
 
-    /// Converts an error of the operating system or of a library.
+    /// Converts an operating system or library error.
     package init(_ error: any Error) {
         self =
             switch error {
@@ -55,7 +55,7 @@ package enum ConnectFailure: Error, Sendable, CustomStringConvertible {
             }
     }
 
-    /// Converts an error of the TLS library. Its own messages refer to lines of its source code, so they do not help
+    /// Converts a TLS library error. The library's messages refer to lines of its source code, so they do not help
     /// users.
     private init(handshake error: BoringSSLError) {
         let words = "\(error)"

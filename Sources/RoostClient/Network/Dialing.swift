@@ -4,7 +4,7 @@ import NIOPosix
 import NIOSSL
 import NIOTLS
 
-/// The timeout for the TCP connection, and again for the TLS handshake.
+/// The timeout that applies separately to the TCP connection and to the TLS handshake.
 package let connectTimeout = TimeAmount.seconds(10)
 
 /// The certificate authorities that a client trusts.
@@ -99,7 +99,7 @@ private func clientSecurity(_ authorities: TrustedAuthorities) throws -> NIOSSLC
 }
 
 extension TrustedAuthorities {
-    /// Returns the certificates in the file, or `nil` for those of the system.
+    /// Returns the certificates in the file, or `nil` to use the system's trust store.
     fileprivate func certificates() throws(ConnectFailure) -> [NIOSSLCertificate]? {
         guard case .file(let file) = self else { return nil }
         guard let certificates = try? NIOSSLCertificate.fromPEMFile(file), !certificates.isEmpty else {

@@ -7,7 +7,7 @@ import Synchronization
 /// Runs the state machine: passes inputs to it and executes its effects. Everything runs on the event loop of its
 /// connections.
 actor Driver {
-    /// A call that waits for its result.
+    /// A pending call.
     private struct Call {
         let outcome: EventLoopPromise<JSONValue?>
         let onReply: (@Sendable (JSONValue) -> Void)?
@@ -56,7 +56,7 @@ actor Driver {
         self.authorities = authorities
     }
 
-    /// Runs a closure on the driver's event loop, after all earlier ones.
+    /// Runs a closure on the driver's event loop, after all previously submitted closures.
     nonisolated func perform(_ body: @escaping @Sendable (isolated Driver) -> Void) {
         eventLoop.execute { self.assumeIsolated(body) }
     }
@@ -225,7 +225,7 @@ actor Driver {
                     report(RoostError(.responderFailed, reason))
                     return try await request.fail(reason)
                 }
-                try await request.send(last, isLast: true)  // what has no answer ends, too
+                try await request.send(last, isLast: true)  // ends the request even if there is no reply
             } catch {
                 if let error = error as? RoostError { report(error) }
             }
@@ -270,7 +270,7 @@ actor Driver {
         closed.whenComplete { _ in self.perform { $0.openConnections[number] = nil } }
     }
 
-    /// Adds the WebSocket handler to a channel, unless the client has already left this connection.
+    /// Adds the WebSocket handler to a channel, unless the client has already abandoned this connection.
     private func use(_ channel: any Channel, _ url: NodeURL, _ token: String?, as number: Int) throws {
         guard connection?.number == number else { throw ChannelError.ioOnClosedChannel }
         let handler = try WebSocketHandler(url) { [weak self] occasion in
@@ -283,7 +283,7 @@ actor Driver {
     private func learn(_ occasion: WebSocketHandler.Occasion, _ token: String?, from number: Int) {
         guard connection?.number == number else { return }
         switch occasion {
-        // A fixed token may have been replaced while the socket was opened.
+        // A fixed token may have been replaced while the socket was opening.
         case .opened: step(.opened(token: self.token?.fixed ?? token))
         case .received(let text): step(.received(text))
         case .closed(let code, let reason): step(.closed(code: code, reason: reason))
@@ -317,7 +317,7 @@ actor Driver {
     fileprivate func allWritten() -> EventLoopFuture<Void> { written ?? eventLoop.makeSucceededVoidFuture() }
 }
 
-/// Describes an error from the caller's code, for readers who do not see its source.
+/// Describes an error thrown by the caller's code, for people who cannot see that code.
 private func describe(_ error: any Error) -> String {
     switch error {
     case let error as RoostError: error.message
@@ -347,7 +347,7 @@ struct PendingCall: Sendable {
     /// Waits until the message has been written to the socket, for calls without a response.
     func sent() async throws {
         _ = try await value
-        // If the connection ends, this is no error: such a message may get lost anyway.
+        // A disconnect is not an error here, because unacknowledged messages may be lost anyway.
         _ = try? await driver.allWritten().get()
     }
 }

@@ -1,10 +1,10 @@
 import NIOCore
 import Synchronization
 
-/// The messages of a subscription that wait for the reader, and the position of the reader.
+/// A subscription's queue of unread messages, and the reader's position.
 package final class Mailbox: Sendable {
-    /// The most waiting messages, and their total size in bytes. Above either limit, the node pauses until half of them
-    /// are read.
+    /// The maximum number and total size in bytes of queued messages. Above either limit, delivery pauses until the
+    /// queue is half empty.
     package static let messageLimit = 10_000
     static let byteLimit = 16 << 20
 
@@ -33,7 +33,7 @@ package final class Mailbox: Sendable {
 
     private let state = Mutex(State())
     private let gaps: AsyncStream<Gap>.Continuation
-    /// Asks the node to continue.
+    /// Asks the node to resume delivery.
     private let proceed: @Sendable () -> Void
 
     package init(gaps: AsyncStream<Gap>.Continuation, proceed: @escaping @Sendable () -> Void) {
@@ -51,7 +51,7 @@ package final class Mailbox: Sendable {
     /// Appends a gap. Returns whether the node must pause.
     func put(_ gap: Gap) -> Bool { put(.gap(gap), size: 0) }
 
-    /// Appends a change of the position. It takes effect when all items before it are read.
+    /// Appends a position change. It takes effect when all items before it are read.
     package func put(_ movement: Movement) {
         state.withLock { state in
             if state.waiting.isEmpty {
@@ -81,7 +81,7 @@ package final class Mailbox: Sendable {
         }
     }
 
-    /// Ends the subscription. With an error, the reader still receives the waiting messages. Without one, they are
+    /// Ends the subscription. If there is an error, the reader still receives the queued messages. Otherwise they are
     /// dropped.
     package func end(_ error: RoostError?) {
         let readers = state.withLock { state in
@@ -145,7 +145,7 @@ extension Mailbox.State {
         return readers
     }
 
-    /// Removes and returns the next item, and whether the node may continue.
+    /// Removes and returns the next item, and whether the node may resume delivery.
     fileprivate mutating func next() -> (Mailbox.Found, mayProceed: Bool) {
         while let item = waiting.popFirst() {
             let found: Mailbox.Found

@@ -6,14 +6,14 @@ final class WebSocketHandler: ChannelInboundHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundOut = ByteBuffer
 
-    /// An event of the connection. Reported on the channel's event loop, until ``leave()`` is called.
+    /// A connection event. Reported on the channel's event loop, until ``leave()`` is called.
     enum Occasion {
         case opened
         case received([UInt8])
         case closed(code: Int, reason: String)
     }
 
-    /// The size limit of a message from a node: 64 MiB, which is more than any response has.
+    /// The size limit of a message from a node: 64 MiB, which is larger than any response.
     private static let messageLimit = 64 << 20
     /// How long the client waits for the node's close frame.
     private static let closeLimit = TimeAmount.seconds(1)

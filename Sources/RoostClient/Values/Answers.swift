@@ -1,7 +1,7 @@
 import Foundation
 import JSON
 
-/// The position of a published message.
+/// The result of a publish: the message's id, partition and offset.
 public struct Published: Sendable {
     /// The node's whole response. Empty for a message that was published with ``Acknowledgement/unacknowledged``.
     public let json: JSONValue
@@ -12,11 +12,11 @@ public struct Published: Sendable {
     public var partition: String { json["partition"]?.string ?? "" }
     /// The message's number in its partition, starting at 1. It is 0 if there was no response.
     public var offset: UInt64 { json.view["offset"]?.unsigned ?? 0 }
-    /// The level that the message has reached.
+    /// The acknowledgement level that the message has reached.
     public var acknowledgement: Acknowledgement { json["ack"]?.string.flatMap(Acknowledgement.init) ?? .unacknowledged }
 }
 
-/// How safely a message must be stored before the publish returns.
+/// How durably a message must be stored before the publish returns.
 public enum Acknowledgement: String, Sendable, CaseIterable {
     /// The message was written to the socket. It may get lost.
     case unacknowledged = "none"
@@ -34,7 +34,7 @@ public struct Page: Sendable {
     public let messages: [Event]
     /// Whether there are more messages.
     public let hasMore: Bool
-    /// The position for the next page. Pass it as `since`. `nil` for pages before a message.
+    /// The position for the next page. Pass it as `since`. `nil` for pages requested with `before`.
     public let cursor: Cursor?
 
     init(_ data: JSONValue) {
@@ -75,7 +75,7 @@ public struct Retention: Sendable, Equatable {
     }
 }
 
-/// A member of a topic. Each connection is a member of its own.
+/// A member of a topic. Each connection counts as a separate member.
 public struct Member: Sendable, Equatable {
     /// The ``Session/sessionID`` of the connection.
     public let connection: String
@@ -133,7 +133,7 @@ public struct Session: Sendable, Equatable {
 public struct Disconnection: Sendable, Equatable {
     /// The WebSocket close code. It is 1006 if there was no close frame.
     public let code: Int
-    /// The reason, for people.
+    /// The human-readable reason.
     public let reason: String
     /// The address of the node.
     public let address: String
@@ -149,7 +149,7 @@ public enum ConnectionState: Sendable, Equatable {
     case connecting
     /// The client is connected.
     case connected(Session)
-    /// The nodes refuse the token. The client waits for another one.
+    /// The token was refused. The client is waiting for a new token.
     case unauthorized
     /// The client is closed.
     case closed
@@ -163,7 +163,8 @@ public enum Notice: Sendable {
     case disconnected(Disconnection)
     /// A subscription has lost messages.
     case gap(Gap)
-    /// The token expires at this time, in 30 seconds. If there is a token provider, the client calls it automatically.
+    /// The token expires in 30 seconds, at the given time. If there is a token provider, the client calls it
+    /// automatically.
     case expiring(Date)
     /// An error that belongs to no call.
     case error(RoostError)

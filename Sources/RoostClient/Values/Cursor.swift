@@ -1,8 +1,7 @@
 import Foundation
 import JSON
 
-/// The position of a subscription. Save it as text or with `Codable`, and pass it as `since` to continue there, on any
-/// node.
+/// The position of a subscription. Save it as text or with `Codable`, and pass it as `since` to resume on any node.
 public struct Cursor: Sendable, Equatable, Codable, LosslessStringConvertible {
     let value: JSONValue
 
@@ -64,7 +63,8 @@ public struct Start: Sendable, Equatable {
 package typealias Offsets = [String: UInt64]
 
 extension Offsets {
-    /// Means that a partition was read completely, and also the partitions from all earlier runs of its node.
+    /// The offset that marks a partition as fully read, along with the partitions from all earlier runs of the same
+    /// node.
     static let complete: UInt64 = 9_007_199_254_740_991
 
     /// Returns the last read offset of a partition, or 0 if there is none.
@@ -84,7 +84,8 @@ extension Offsets {
         }
     }
 
-    /// Whether a partition is complete if `last` is complete: it has the same node, and is not from a later run.
+    /// Whether marking `last` as complete also covers `partition`: both come from the same node, and `partition` is not
+    /// from a later run.
     private static func isWithin(_ partition: String, _ last: String) -> Bool {
         if partition == last { return true }
         guard partition.dropFirst(originLength) == last.dropFirst(originLength),
@@ -93,10 +94,10 @@ extension Offsets {
         return own.prefix(8) == limit.prefix(8) && !limit.suffix(8).lexicographicallyPrecedes(own.suffix(8))
     }
 
-    /// The length of the node's id and run at the start of a partition's name, in characters.
+    /// The length of the node id and epoch at the start of a partition's name, in characters.
     private static let originLength = 22
 
-    /// Decodes the node's id and run, 8 bytes each.
+    /// Decodes the node id and epoch, 8 bytes each.
     private static func origin(_ partition: String) -> Data? {
         let text = String(partition.prefix(originLength)).replacing("-", with: "+").replacing("_", with: "/")
         guard let bytes = Data(base64Encoded: text + "=="), bytes.count == 16 else { return nil }

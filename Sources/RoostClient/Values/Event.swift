@@ -12,7 +12,7 @@ public struct Event: Sendable {
     /// The whole message as the node sent it.
     public let json: JSONValue
 
-    /// Returns `nil` if a required member is missing.
+    /// Returns `nil` if a required field is missing.
     package init?(_ frame: JSONView) {
         guard let topic = frame["topic"]?.string, let partition = frame["partition"]?.string,
             let offset = frame["offset"]?.unsigned

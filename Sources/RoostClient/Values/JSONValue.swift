@@ -3,12 +3,12 @@ import JSON
 
 /// A JSON value, stored as the text that was sent.
 ///
-/// Create one from a literal or from any `Encodable` value. Read it with ``decode(_:)``, or member by member. Dates are
-/// encoded as ISO 8601 texts without fractions of a second.
+/// Create one from a literal or from any `Encodable` value. Read it with ``decode(_:)``, or field by field. Dates are
+/// encoded as ISO 8601 strings without fractional seconds.
 public struct JSONValue: Sendable, Codable, CustomStringConvertible {
     package let view: JSONView
 
-    /// The maximum depth of a value. The message around it must be within the node's limit.
+    /// The maximum depth of a value. It leaves room for the enclosing message within the node's depth limit.
     static let depthLimit = 62
 
     package init(_ view: JSONView) { self.view = view }
@@ -78,7 +78,7 @@ public struct JSONValue: Sendable, Codable, CustomStringConvertible {
         return try decoder.decode(type, from: Data(view.bytes))
     }
 
-    /// Returns the first member of an object with this key, or `nil` if there is none.
+    /// Returns the value of the first field with this key, or `nil` if there is none.
     public subscript(key: String) -> JSONValue? { view[key].map(JSONValue.init) }
 
     /// The values of an array; empty for other types. Each access parses the array again, so store the result if you
@@ -140,7 +140,7 @@ extension JSONValue: ExpressibleByStringLiteral, ExpressibleByIntegerLiteral, Ex
     }
 }
 
-// Coders of other formats need the value part by part, not as text.
+// Encoders and decoders for other formats need the value's structure, not its JSON text.
 extension JSONValue {
     private struct MemberKey: CodingKey {
         let stringValue: String
@@ -186,7 +186,7 @@ extension JSONValue {
         }
     }
 
-    /// Encodes the value part by part.
+    /// Encodes the value's structure, rather than its JSON text.
     public func encode(to encoder: any Encoder) throws {
         switch view.kind {
         case .object:
@@ -233,7 +233,7 @@ extension JSONValue {
         JSONValue(integerLiteral: duration.wholeMilliseconds)
     }
 
-    /// Creates an object. Members without a value are left out.
+    /// Creates an object. Fields whose value is `nil` are omitted.
     package static func object(_ members: [(String, JSONValue?)]) -> JSONValue {
         JSONValue { writer in
             writer.beginObject()

@@ -13,18 +13,18 @@ public struct RoostError: Error, Equatable, Sendable, CustomStringConvertible {
 
         public var description: String { rawValue }
 
-        /// The connection ended before the response, and the call cannot be sent again. Or too many connections ended
-        /// during the call.
+        /// Either the connection closed before the response and the call cannot be retried, or the client was
+        /// disconnected too many times during the call.
         public static let disconnected: Code = "DISCONNECTED"
         /// There was no response in time. The call may have been executed.
         public static let timeout: Code = "TIMEOUT"
         /// The message exceeds the node's size limit.
         public static let messageTooLarge: Code = "MESSAGE_TOO_LARGE"
-        /// Too many calls are waiting.
+        /// Too many calls are pending.
         public static let outboxFull: Code = "OUTBOX_FULL"
         /// The client was closed, or the subscription ended before it was active.
         public static let closed: Code = "CLOSED"
-        /// This client has already joined a group of this topic or subscribed to it. Use another client.
+        /// This client has already subscribed to this topic or joined one of its queue groups. Use another client.
         public static let alreadySubscribed: Code = "ALREADY_SUBSCRIBED"
         /// The message or an argument of the call is invalid.
         public static let invalidMessage: Code = "INVALID_MESSAGE"
@@ -32,23 +32,23 @@ public struct RoostError: Error, Equatable, Sendable, CustomStringConvertible {
         public static let topicNotFound: Code = "TOPIC_NOT_FOUND"
         /// The topic already exists.
         public static let topicExists: Code = "TOPIC_EXISTS"
-        /// The user does not have the permission.
+        /// The user does not have the required permission.
         public static let permissionDenied: Code = "PERMISSION_DENIED"
-        /// There is no responder for the topic, or it has disconnected.
+        /// There is no responder for the topic, or the responder has disconnected.
         public static let noResponder: Code = "NO_RESPONDER"
-        /// The responder failed. The message is from the responder.
+        /// The responder failed. The error message comes from the responder.
         public static let responderFailed: Code = "RESPONDER_FAILED"
         /// The node requires a token.
         public static let authRequired: Code = "AUTH_REQUIRED"
-        /// The node refused the token, or your function returned none.
+        /// The node refused the token, or your token provider did not return one.
         public static let authFailed: Code = "AUTH_FAILED"
         /// The token has expired.
         public static let authExpired: Code = "AUTH_EXPIRED"
     }
 
-    /// The error code, for programs.
+    /// The machine-readable error code.
     public let code: Code
-    /// The error message, for people.
+    /// The human-readable error message.
     public let message: String
     /// The id of the message that could not be published. If you publish it again with this id, subscribers receive it
     /// once.

@@ -1,7 +1,7 @@
 /// A JSON Web Token that authenticates a client.
 public enum Token: Sendable, ExpressibleByStringLiteral {
-    /// A fixed token. Replace it with ``RoostClient/setToken(_:)`` before it expires. ``Notice/expiring(_:)`` says
-    /// when.
+    /// A fixed token. Replace it with ``RoostClient/setToken(_:)`` before it expires. ``Notice/expiring(_:)`` reports
+    /// the expiry time.
     case fixed(String)
     /// A function that returns a token. It is called for each connection, and 30 seconds before the token expires.
     case provider(@Sendable () async throws -> String)

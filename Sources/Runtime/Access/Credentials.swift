@@ -23,7 +23,7 @@ package struct Credentials: Sendable, Equatable {
 /// Authenticates requests. All endpoints of a node use the same rules.
 package struct Authentication: Sendable {
     package let verifier: TokenVerifier
-    /// Creates the tokens of logins; nil if there is no secret.
+    /// Creates login tokens; nil if there is no secret.
     package let minter: TokenMinter?
     package let users: UserFile
     /// The role of clients without credentials; nil if they are refused.
@@ -60,7 +60,7 @@ package struct Authentication: Sendable {
         return verifier.verify(token, at: wall)
     }
 
-    /// The principal of clients without credentials. They share one value, and so the memory of its roles.
+    /// The principal of clients without credentials. They share one value, so its roles are stored only once.
     private let anonymous: Principal?
 
     /// Authenticates a request.
@@ -90,16 +90,16 @@ package struct Authentication: Sendable {
         return .success(anonymous)
     }
 
-    /// Whether anonymous requests for this host are accepted. Pages of an allowed origin may use any name, and programs
-    /// may use short names.
+    /// Whether anonymous requests for this host are accepted. Pages of an allowed origin may use any name, and
+    /// non-browser clients may use names without a dot.
     private func allows(host: String, origin: String?) -> Bool {
         if hosts.contains(host) { return true }
         guard let origin else { return HostNames.isLocalName(host) }
         return allows(origin: origin, host: nil)
     }
 
-    /// Whether pages of an origin may send requests without a token: if the origin is configured, has the same host, or
-    /// is on this machine. Programs send no origin and are allowed.
+    /// Whether pages from an origin may send requests without a token. The origin must be configured, have the same
+    /// host, or be on this machine. Non-browser clients send no origin and are allowed.
     package func allows(origin: String?, host: String?) -> Bool {
         guard let origin else { return true }
         if origins.contains(origin) || origins.contains("*") { return true }

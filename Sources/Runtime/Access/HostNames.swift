@@ -38,7 +38,7 @@ package struct HostNames: Sendable {
         if host.utf8.contains(UInt8(ascii: "/")), let scheme = host.range(of: "://") { host = host[scheme.upperBound...] }
         if host.hasPrefix("["), let end = host.firstIndex(of: "]") {
             let port = host[end...].dropFirst()
-            // If something else than a port follows the bracket, the text is not a valid host and matches no name.
+            // If anything other than a port follows the bracket, the text is not a valid host and matches no name.
             guard port.isEmpty || port.hasPrefix(":") else { return String(host) }
             host = host[..<end].dropFirst()
         } else if let colon = host.firstIndex(of: ":"), colon == host.lastIndex(of: ":") {

@@ -53,7 +53,7 @@ package struct LoginThrottle: Sendable {
         let keys = [Key.address(address), .user(user, address)]
         let blocked = keys.map { failures($0).blocked }.max() ?? .zero
         guard blocked <= now else { return blocked - now }
-        // If delays apply, only one attempt can be in progress: it blocks the next one before its password is checked.
+        // If delays apply, only one attempt can be in progress: block the next attempt before checking this password.
         for key in keys where failures(key).count >= key.freeAttempts { block(key, at: now) }
         return nil
     }

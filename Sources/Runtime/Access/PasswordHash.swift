@@ -3,7 +3,7 @@ import Model
 
 /// A stored password: a scrypt hash (RFC 7914) with its parameters, as `scrypt$N$r$p$salt$hash`.
 package struct PasswordHash: Equatable, Sendable, CustomStringConvertible {
-    /// Cost: N = 2¹⁵, r = 8, p = 1, which takes 32 MiB and some 0.1 s.
+    /// Cost: N = 2¹⁵, r = 8, p = 1, which takes 32 MiB and about 0.1 s.
     static let rounds = 1 << 15
     static let blockSize = 8
     static let parallelism = 1

@@ -18,7 +18,7 @@ final class PublicKey: @unchecked Sendable {
         self.init(Self.read(pem: Array(pem.utf8)))
     }
 
-    /// Takes ownership of a key. If tokens cannot use its algorithm, frees it and returns nil.
+    /// Takes ownership of a key. If tokens cannot use its algorithm, frees the key and returns nil.
     private init?(_ key: OpaquePointer?) {
         guard let key, let algorithm = Self.algorithm(of: key) else {
             ERR_clear_error()
@@ -51,7 +51,7 @@ final class PublicKey: @unchecked Sendable {
 
     deinit { EVP_PKEY_free(key) }
 
-    /// Whether the signature, in the format of tokens, is valid for the message.
+    /// Whether the signature, encoded as in a token, is valid for the message.
     func verifies(_ signature: [UInt8], of message: [UInt8]) -> Bool {
         guard let signature = algorithm == .es256 ? Self.der(signature) : signature, let context = EVP_MD_CTX_new()
         else { return false }
@@ -69,7 +69,7 @@ final class PublicKey: @unchecked Sendable {
     private static let publicParts = OSSL_KEYMGMT_SELECT_PUBLIC_KEY | OSSL_KEYMGMT_SELECT_ALL_PARAMETERS
 
     private static func read(pem text: [UInt8]) -> OpaquePointer? {
-        // The BIO does not copy the text, so it must stay valid until the key is read.
+        // The BIO does not copy the text, so the text must stay valid until the key is read.
         text.withUnsafeBytes { text in
             guard let source = BIO_new_mem_buf(text.baseAddress, Int32(clamping: text.count)) else { return nil }
             defer { BIO_free(source) }

@@ -2,9 +2,9 @@ import Broker
 import JSON
 import Model
 
-/// The claims of a verified token: `sub`, `exp`, `nbf`, `roles`, `groups`, `topics`, and how long it can be renewed.
+/// The claims of a verified token: `sub`, `exp`, `nbf`, `roles`, `groups`, `topics`, and its renewal deadline.
 struct TokenClaims {
-    /// The claim in a login's token that says until when it can be exchanged for a newer one.
+    /// The claim that holds the renewal deadline of a login token.
     static let renewalKey: StaticString = "renewable_until"
 
     private let fields: [JSONView?]
@@ -42,7 +42,7 @@ struct TokenClaims {
             narrowing: try narrowing(), expiry: expiry)
     }
 
-    /// Until when the token can be renewed; nil if it was not created by a login.
+    /// The token's renewal deadline; nil if it is not a login token.
     var renewalLimit: WallTime? { get throws(Refusal) { try time(fields[6], "\(Self.renewalKey)") } }
 
     /// Parses a NumericDate (RFC 7519 §2): seconds, possibly with a fraction. Values out of range are clamped.

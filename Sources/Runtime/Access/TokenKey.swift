@@ -39,7 +39,7 @@ package struct TokenKey: Sendable {
         return TokenKey(identifier: nil, material: .secret(secret))
     }
 
-    /// Reads public keys from a file: one PEM key, or a JSON Web Key Set. Keys of a set without `kid` or with an
+    /// Reads public keys from a file: one PEM key, or a JSON Web Key Set. In a set, keys without `kid` or with an
     /// unknown `alg` are skipped.
     package static func publicKeys(file path: String) throws(AccessFileError) -> [TokenKey] {
         let content = try readFile(path)

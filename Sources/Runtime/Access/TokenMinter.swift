@@ -14,7 +14,7 @@ package struct TokenMinter: Sendable {
     /// Creates a token for a principal. `exp` is the principal's expiry, rounded down to a second. If the principal has
     /// no roles, the claim `roles` is omitted, and the token gets the configured default role.
     ///
-    /// - Parameter limit: until when the token can be exchanged for a newer one; nil means never.
+    /// - Parameter limit: the token's renewal deadline; nil if the token cannot be renewed.
     package func token(for principal: Principal, at wall: WallTime, renewableUntil limit: WallTime? = nil) -> String {
         var writer = JSONWriter()
         writer.beginObject()

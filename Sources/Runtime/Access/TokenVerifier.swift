@@ -4,8 +4,8 @@ import Model
 
 /// Verifies JSON Web Tokens (RFC 7519).
 ///
-/// The token's header never chooses how it is verified: each key has one algorithm, and a token with another one is
-/// refused (RFC 8725 §3.1).
+/// The token's header never chooses the verification method: each key has one algorithm, and a token that names a
+/// different algorithm is refused (RFC 8725 §3.1).
 package struct TokenVerifier: Sendable {
     /// The maximum length of a token: 16 KiB.
     package static let maximumBytes = 16_384
@@ -25,7 +25,7 @@ package struct TokenVerifier: Sendable {
     /// Whether there are keys to verify tokens with.
     package var canVerify: Bool { !keys.isEmpty }
 
-    /// Verifies a token at the time `wall`. The reason of a refusal never contains a part of the token.
+    /// Verifies a token at the time `wall`. A refusal never contains any part of the token.
     package func verify(_ token: String, at wall: WallTime) -> Result<Principal, Refusal> {
         do throws(Refusal) {
             return .success(try principal(token, at: wall))
@@ -34,7 +34,7 @@ package struct TokenVerifier: Sendable {
         }
     }
 
-    /// Verifies that a token can be renewed at the time `wall`. Returns its user and until when it can be renewed.
+    /// Verifies that a token can be renewed at the time `wall`. Returns its user and its renewal deadline.
     package func renewal(of token: String, at wall: WallTime) throws(Refusal) -> (user: String, limit: WallTime) {
         let claims = try claims(of: token)
         let principal = try claims.principal(at: wall, defaultRole: defaultRole)

@@ -65,7 +65,7 @@ package struct UserFile: Sendable {
         users[user.name] = user
     }
 
-    /// Writes and syncs a new file that only its owner can read, then replaces the old one with it.
+    /// Replaces the users file with a new, synced file that only its owner can read.
     package func write(path: String) throws(AccessFileError) {
         let lines = users.values.sorted { $0.name < $1.name }.map { user in
             "\(user.name):\(user.password):\(user.roles.joined(separator: ",")):\(user.groups.joined(separator: ","))"

@@ -2,9 +2,9 @@ import Foundation
 
 /// Checks the names of users and groups in tokens.
 package enum UserName {
-    /// What is wrong with a user's name, as the end of a sentence; nil if it is valid.
+    /// What is wrong with a user's name, phrased as the end of a sentence; nil if it is valid.
     package static func flaw(in name: String) -> String? {
-        // Nodes publish under such names.
+        // Names that start with `$` are reserved for the node's internal publishers.
         if name.utf8.first == UInt8(ascii: "$") { return "begins with $, which is reserved for the system" }
         return isComposed(name) ? nil : "is not in Unicode's normal form C"
     }

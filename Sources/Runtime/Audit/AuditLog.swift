@@ -20,10 +20,10 @@ package final class AuditLog: Sendable {
     private let quota = Mutex(AuditQuota())
     private let early = Mutex<EarlyEntries?>(nil)
 
-    /// The entries since this node created the topic.
+    /// The entries written since this node created the topic.
     ///
     /// A node that has just started may not know yet that its cluster has deleted an earlier topic with this name. The
-    /// new topic then ends with the deleted one, and its entries must be written again.
+    /// new topic is then deleted too, and its entries must be written again.
     private struct EarlyEntries {
         static let countLimit = 1_000
         static let timeLimit: Duration = .seconds(600)
@@ -43,14 +43,14 @@ package final class AuditLog: Sendable {
     package func record(_ entry: AuditEntry) {
         let now = clock()
         let text = entry.text(at: now, node: node)
-        // Only clients have a limit. The node itself records changes of its users and roles.
+        // The quota applies only to clients, not to the changes to users and roles that the node itself records.
         let isRecorded =
             entry.address == nil
             || quota.withLock { $0.admits(entry.action.kind, bytes: text.count, by: entry.user, at: now) }
         if isRecorded { write(entry, text, at: now) }
     }
 
-    /// Records what is due. Call this once per second.
+    /// Writes the quota summaries that are due, and rewrites lost entries. Call this once per second.
     ///
     /// - Parameter isLast: whether the node is stopping.
     package func update(isLast: Bool = false) {
@@ -81,7 +81,7 @@ package final class AuditLog: Sendable {
         let (result, isNew) = ledger.sequence(from: nil) { sequencer, batch in
             let isNew = sequencer.registry.topic(.audit) == nil
             if isNew {
-                // The permission mask lets everybody read. Roles alone decide who may.
+                // The topic's permission mask lets everybody read, so roles alone control read access.
                 let settings = TopicSettings(
                     retention: Self.retention,
                     permission: PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read]))
@@ -97,7 +97,7 @@ package final class AuditLog: Sendable {
         return result
     }
 
-    /// Writes the early entries again if their topic has ended.
+    /// Writes the early entries again if their topic was deleted.
     private func repeatLost(_ early: inout EarlyEntries?, at now: WallTime) {
         guard let entries = early else { return }
         if ledger.read({ $0.registry.ended(.audit) }) >= entries.generation {

@@ -19,7 +19,7 @@ package struct BackupDirectory: Sendable {
         self.path = path
     }
 
-    /// Creates the directory. It must not exist, or be empty.
+    /// Creates the directory. If it already exists, it must be empty.
     package func create() throws {
         try Self.requireEmpty(path)
         do { try DurableFile.makeDirectory(path) } catch {

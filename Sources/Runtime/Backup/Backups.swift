@@ -16,7 +16,7 @@ package struct BackupDescription: Sendable, Equatable {
     package let listing: BackupListing
 }
 
-/// Manages the backup of a node. There can be one at a time; its files do not change until it is ended.
+/// Manages a node's backups. Only one backup can be active at a time, and its files do not change until it ends.
 package final class Backups: Sendable {
     private let log: LogThread
     private let storage: any Storage
@@ -33,7 +33,7 @@ package final class Backups: Sendable {
         var description: BackupDescription?
     }
 
-    /// The time after the last read from which another backup can replace this one: 10 minutes.
+    /// How long a backup must go unread before a new backup can replace it: 10 minutes.
     static let timeout: Duration = .seconds(600)
     /// The maximum size of one read: 8 MiB.
     static let readLimit = 8 << 20

@@ -21,7 +21,7 @@ extension NodeConfiguration {
         }
     }
 
-    /// When the node's certificate expires; nil if there is none that can be read.
+    /// When the node's certificate expires; nil if there is no readable certificate.
     package var certificateEnd: WallTime? {
         guard let tlsCertificateFile, let chain = try? NIOSSLCertificate.fromPEMFile(tlsCertificateFile) else {
             return nil

@@ -10,22 +10,21 @@ extension NodeConfiguration {
         package var connections = 100_000
         /// The maximum number of connections from one address; default 10,000; nil for no limit.
         package var connectionsPerAddress: Int? = 10_000
-        /// Addresses without this limit; default loopback addresses.
+        /// Addresses exempt from the per-address limit; default loopback addresses.
         package var exemptAddresses = AddressBlock.loopback
         /// The maximum rate of WebSocket upgrades per second; default 5,000; nil for no limit.
         package var upgradesPerSecond: Int? = 5_000
         /// The maximum burst of WebSocket upgrades; default 10,000.
         package var upgradeBurst = 10_000
-        /// The maximum number of subscriptions of a connection; default 10,000.
+        /// The maximum number of subscriptions per connection; default 10,000.
         package var subscriptions = 10_000
         /// The maximum rate of requests per second on a connection; nil, the default, for no limit.
         package var requestsPerSecond: Int?
-        /// The maximum burst of requests on a connection; default the requests of one second.
+        /// The maximum burst of requests on a connection; defaults to one second's worth of requests.
         package var requestBurst: Int?
         /// How long a connection may exceed its request rate before it is closed; default 10 s.
         package var excess: Duration = .seconds(10)
-        /// The number of queued bytes from which a connection is too slow and reads from the log instead; default 256
-        /// KiB.
+        /// The number of queued bytes at which a connection counts as slow and is served from the log; default 256 KiB.
         package var outboundBytes = 262_144
         /// The maximum size of a request's head in bytes; default 16 KiB.
         package var headBytes = 16_384
@@ -37,7 +36,7 @@ extension NodeConfiguration {
         package var graphQLComplexity = 20_000
         /// The timeout for the first request head of a connection, including the TLS handshake; default 10 s.
         package var head: Duration = .seconds(10)
-        /// The timeout for the authentication of a client that connected without a token; default 10 s.
+        /// How long a client that connected without a token has to authenticate; default 10 s.
         package var firstMessage: Duration = .seconds(10)
         /// The interval between pings; default 30 s.
         package var ping: Duration = .seconds(30)
@@ -50,7 +49,7 @@ extension NodeConfiguration {
         package var queryTime: Duration = .seconds(60)
         /// The maximum number of rows in a query's result; default 1,000,000.
         package var queryRows = 1_000_000
-        /// The maximum size of all messages that a query reads; default 1 GiB.
+        /// The maximum total size of the messages that a query reads; default 1 GiB.
         package var queryBytes = 1 << 30
         /// The maximum number of concurrent queries on the node; default 64.
         package var queries = 64

@@ -2,7 +2,7 @@ import Foundation
 import Model
 
 extension NodeConfiguration {
-    /// The file that is read if no file is named and this one exists.
+    /// The file that is read, if it exists, when no configuration file is specified.
     package static let defaultFile = "roost.yaml"
 
     /// Loads the configuration of this machine. Flags take precedence over the environment, and the environment over

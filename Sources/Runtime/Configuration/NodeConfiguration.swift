@@ -2,9 +2,9 @@ import Broker
 import Logging
 import Model
 
-/// The configuration of a node. It is read and checked once, at the start.
+/// The configuration of a node. It is read and checked once, at startup.
 package struct NodeConfiguration: Sendable {
-    /// The node's name, at most 64 bytes; default the host name.
+    /// The node's name, at most 64 bytes; defaults to the host name.
     package var nodeName: String
     /// The data directory; default `./roost-data`.
     package var dataDirectory: String
@@ -24,7 +24,7 @@ package struct NodeConfiguration: Sendable {
     package var gossip: HostPort
     /// The TCP address for replication between nodes; default 127.0.0.1:8336.
     package var bus: HostPort
-    /// The host that is announced to other nodes and clients; default the host of each address.
+    /// The host that is announced to other nodes and clients; defaults to the host of each address.
     package var advertise: String?
     /// The gossip addresses of nodes to join.
     package var join: [HostPort]
@@ -53,19 +53,19 @@ package struct NodeConfiguration: Sendable {
     package var trustedProxies: [AddressBlock]
     /// How long a login's token is valid; default 12 h.
     package var loginLifetime: Duration
-    /// The number of event loops for clients; default the number of cores that the process may use.
+    /// The number of event loops for clients; defaults to the number of cores that the process may use.
     package var loops: Int
     /// The time over which clients are disconnected when the node stops; default 5 s.
     package var drainWindow: Duration
-    /// How many bytes of closed segments are verified per second; 0 for none; default 4 MiB.
+    /// How many bytes of closed segments are verified per second; 0 disables verification; default 4 MiB.
     package var scrubBytesPerSecond: Int
-    /// The minimum time between the starts of two verifications of the whole log; default 1 h.
+    /// The minimum time between the starts of two verification passes over the whole log; default 1 h.
     package var scrubInterval: Duration
     package var logLevel: Logger.Level
     package var logFormat: LogFormat
-    /// The permission of topics that are created without one.
+    /// The default permission mask for new topics.
     package var defaultPermission: PermissionMask
-    /// The retention of topics that are created without one.
+    /// The default retention for new topics.
     package var defaultRetention: Retention
     /// Whether endpoints for conformance test suites are open; default false. They are only allowed on loopback
     /// addresses.
@@ -75,9 +75,9 @@ package struct NodeConfiguration: Sendable {
     package var limits: Limits
     /// Whether WebSocket messages are compressed if the client supports it; default true.
     package var compression: Bool
-    /// The minimum size of a compressed message in bytes; default 256.
+    /// The minimum size in bytes at which a message is compressed; default 256.
     package var compressionThreshold: Int
-    /// Whether fan-out uses io_uring; default automatic, if it is faster.
+    /// Whether fan-out uses io_uring. The default, automatic, uses it only if it is faster.
     package var batchedSends: SendBatching
     package var access: AccessPolicy
     /// The names of this machine and of the addresses on which it listens.
@@ -100,7 +100,7 @@ package struct NodeConfiguration: Sendable {
         return settings
     }
 
-    /// Whether no authentication is configured, so that the node must log a warning at its start.
+    /// Whether the node runs without authentication. If so, it must log a warning at startup.
     package var isOpenToAll: Bool { authSecretFile == nil && authKeyFiles.isEmpty && usersFile == nil }
 
     /// The names of all roles, sorted.
@@ -234,7 +234,7 @@ package struct NodeConfiguration: Sendable {
         return grants
     }
 
-    /// The topic rules of all files, those of the first file first.
+    /// The topic rules from all files, in file order.
     private static func topicRules(_ layers: [SettingLayer]) throws(ConfigurationError) -> [TopicRule] {
         var rules: [TopicRule] = []
         for layer in layers {

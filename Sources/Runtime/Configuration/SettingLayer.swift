@@ -8,7 +8,7 @@ package struct SettingLayer: Sendable {
     package private(set) var values: [SettingKey: [String]]
     /// The roles in the file: role name → action → topic filters.
     package private(set) var roles: [String: [String: [String]]] = [:]
-    /// The rules for topics in the order of the file: each filter with its settings.
+    /// The topic rules in file order: each filter with its settings.
     private(set) var topics: [(filter: String, settings: [String: String])] = []
 
     package init(place: String, values: [SettingKey: [String]]) {

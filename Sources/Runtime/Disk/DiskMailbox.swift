@@ -31,8 +31,8 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
 
     /// Enqueues an element, and wakes the consumer if the element is urgent enough.
     ///
-    /// This signals even if an earlier ``enqueue(_:_:)`` has requested a wakeup already: its caller may not have called
-    /// ``wake()`` yet.
+    /// This signals even if an earlier ``enqueue(_:_:)`` has requested a wakeup already: the caller of that method may
+    /// not have called ``wake()`` yet.
     package func put(_ element: Element, _ urgency: Urgency = .now) {
         if add(element, urgency).isUrgent { wake() }
     }
@@ -66,11 +66,12 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
 
     /// How long an element may wait for the consumer, least urgent first.
     package enum Urgency: Comparable {
-        /// Never wakes the consumer: it gets the element with the next urgent one, or at its next deadline.
+        /// Never wakes the consumer. The element is picked up with the next urgent element, or at the consumer's next
+        /// deadline.
         case sometime
-        /// Wakes the consumer, unless it wakes up by itself soon.
+        /// Wakes the consumer, unless it is due to wake up soon anyway.
         case soon
-        /// As ``soon``, but a consumer can choose to be woken for this and not for ``soon``.
+        /// Like ``soon``, but a consumer can choose to wake up for this urgency while ignoring ``soon``.
         case sooner
         /// Always wakes the consumer.
         case now

@@ -12,7 +12,7 @@ enum DurableFile {
         guard descriptor >= 0 else { throw .system("cannot create \(draft)") }
         do throws(StorageError) {
             defer { close(descriptor) }
-            // The file may be left over from an earlier run, with another mode.
+            // The file may be left over from an earlier process and have different permissions.
             guard fchmod(descriptor, 0o600) == 0 else { throw StorageError.system("cannot protect \(draft)") }
             try write(Array(text.utf8), to: descriptor, draft)
             guard fsync(descriptor) == 0 else { throw StorageError.system("cannot sync \(draft)") }
@@ -24,7 +24,7 @@ enum DurableFile {
         try syncDirectory(of: path)
     }
 
-    /// Creates a directory and its missing parents, and syncs their names. Only the owner has access.
+    /// Creates a directory and its missing parents, and syncs their directory entries. Only the owner has access.
     static func makeDirectory(_ path: String) throws(StorageError) {
         var status = stat()
         if stat(path, &status) == 0 {

@@ -9,7 +9,7 @@ extension LogLoop {
         do { report(try log.beginRepairs()) } catch { notify(.maintenanceFailed(error)) }
     }
 
-    /// Checks the next part of the closed segments, and schedules the part after it so that the scrub rate is kept.
+    /// Checks the next part of the closed segments, and schedules the following check according to the scrub rate.
     mutating func scrub() {
         let now = clocks().monotonic
         do {

@@ -15,7 +15,7 @@ struct LogLoop: ~Copyable {
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
     private var notifiedDurable: UInt64
-    /// The last written record whose sync somebody waits for.
+    /// The last written record whose sync is awaited.
     private var awaitedThrough: UInt64 = 0
     private var isStalled = false
     private var stallCause = StorageError.full
@@ -29,11 +29,10 @@ struct LogLoop: ~Copyable {
     /// The deadline for syncing what has been written.
     private var syncAt = MonotonicTime.distantFuture
     private var compactAt: MonotonicTime
-    /// When to write the next records that nobody waits for. Set while such records keep arriving.
+    /// When to next write the records whose sync is deferred. Set while such records keep arriving.
     private var nextWriteAt = MonotonicTime.distantFuture
 
-    /// The longest time that elements which do not wake the thread stay in the queue. See
-    /// ``LogThread/enqueue(_:bytes:)``.
+    /// The longest time that non-urgent elements stay queued. See ``LogThread/enqueue(_:bytes:)``.
     static let idleInterval = Duration.milliseconds(250)
     /// Approximate limit of one append, in bytes.
     private static let batchLimit = 1 << 20
@@ -102,14 +101,14 @@ struct LogLoop: ~Copyable {
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
         if let syncStartedAt, !isSlow, !hasFailed { next = min(next, syncStartedAt + settings.slowSyncLimit) }
-        // If a sync is due but another one is running, the end of that one wakes the thread.
+        // If a sync is due while another is running, the running sync wakes the thread when it completes.
         return syncAt > now ? min(next, syncAt) : next
     }
 
-    /// The urgency up to which elements do not wake the thread before its next deadline.
+    /// The highest urgency that does not wake the thread before its next deadline.
     ///
-    /// If the deadline is near, records that nobody waits for do not wake the thread. The end of a sync wakes it only
-    /// if somebody waits for the synced records, or if another sync is due.
+    /// If the deadline is near, records whose sync is deferred do not wake the thread. A completed sync wakes the
+    /// thread only if the synced records are awaited, or if another sync is due.
     private func wakeThreshold(until next: MonotonicTime, from now: MonotonicTime) -> DiskMailbox<LogCommand>.Urgency {
         guard next <= now + settings.writeDelay else { return .sometime }
         return syncAt <= now || awaitedThrough > notifiedDurable ? .soon : .sooner
@@ -122,7 +121,7 @@ struct LogLoop: ~Copyable {
         return ticket
     }
 
-    /// Schedules the sync of written records: at once if somebody waits for it, otherwise within `syncDelay`.
+    /// Schedules the sync of written records: immediately if the sync is awaited, otherwise within `syncDelay`.
     private mutating func scheduleSync(of batch: [Sequenced]) {
         let written = batch.lazy.filter { !$0.record.isOfMemory }
         guard !written.isEmpty else { return }
@@ -132,13 +131,13 @@ struct LogLoop: ~Copyable {
             return
         }
         let now = clocks().monotonic
-        // Records that were gathered before this write have already waited `writeDelay`.
+        // Records that were buffered before this write have already waited `writeDelay`.
         let waited = nextWriteAt <= now ? settings.writeDelay : .zero
         nextWriteAt = now + settings.writeDelay
         syncAt = min(syncAt, now + max(.zero, settings.syncDelay - waited))
     }
 
-    /// Reports a sync that takes too long, and the recovery when it ends.
+    /// Reports a sync that takes too long, and reports recovery when that sync completes.
     private mutating func checkSyncDuration() {
         guard !hasFailed else { return }
         if let syncStartedAt {
@@ -174,7 +173,7 @@ struct LogLoop: ~Copyable {
             do { try log.endBackup() } catch { notify(.maintenanceFailed(error)) }
             reply()
         case .beginRepairs:
-            // The owner may not have been ready for notices when the log was opened, so repeat this one.
+            // The owner may not have been ready for notices when the log was opened, so report the stall again.
             if isStalled { notify(.stalled(stallCause)) }
             beginRepairs()
         case .repair(let records): log.repair(records)
@@ -268,8 +267,7 @@ struct LogLoop: ~Copyable {
         surveys = waiting
     }
 
-    /// Answers reads one at a time until an urgent command arrives. A record to be written thus waits for one read at
-    /// most.
+    /// Answers reads one at a time until an urgent command arrives. So a write is delayed by at most one read.
     private mutating func answerReads(unless hasUrgentCommand: () -> Bool) {
         reads.retry(appended: log.appendedThrough, repaired: log.repairVersion, isStalled: isStalled || hasFailed)
         while let read = reads.next() {
@@ -292,7 +290,7 @@ struct LogLoop: ~Copyable {
         }
     }
 
-    /// Limits a read to what is already written while the disk does not accept writes.
+    /// While the disk rejects writes, limits a read to the records that are already written.
     ///
     /// Without this, the read would wait for records that cannot be written now.
     private func limitedToWritten(_ read: TopicRead) -> TopicRead {

@@ -5,16 +5,16 @@ import Synchronization
 /// Runs the node's log on its own thread, with one more thread for syncs and one for compaction.
 ///
 /// Appends wait neither for a sync nor for compaction. Batches that are written during a sync become durable with the
-/// next one.
+/// next sync.
 package final class LogThread: Sendable {
     /// A notification to the log's owner, sent on the log thread.
     package enum Notice: Sendable {
-        /// All records up to this local sequence number are durable. `isAwaited` is false if nobody waits for any of
-        /// the new ones (``Sequenced/isSyncDeferred``).
+        /// All records up to this local sequence number are durable. `isAwaited` is false if none of the newly synced
+        /// records is awaited (``Sequenced/isSyncDeferred``).
         case durable(through: UInt64, isAwaited: Bool)
         /// Records cannot be written at present. They stay queued, and the log retries every `retryInterval`.
         case stalled(StorageError)
-        /// A sync takes longer than this. Publishes must be refused until it ends.
+        /// A sync has been running for longer than this duration. Publishes must be refused until it completes.
         case slow(Duration)
         /// All queued records are written, and no sync is slow.
         case recovered
@@ -38,17 +38,16 @@ package final class LogThread: Sendable {
         package var compactionInterval: Duration = .seconds(10)
         /// Delay between a failed append and the next attempt. Default 1 s.
         package var retryInterval: Duration = .seconds(1)
-        /// How long records that nobody waits for are gathered before they are written, while more keep arriving.
-        /// Default 25 ms. Waking the log thread for each record would cost more than writing it.
+        /// How long a steady flow of records whose sync is deferred is buffered before a write. Default 25 ms. Waking
+        /// the log thread for each record would cost more than writing the record.
         package var writeDelay: Duration = .milliseconds(25)
-        /// The longest time until records that nobody waits for are synced, including the time in which they are
-        /// gathered. Default 50 ms. One sync for each message published with `accepted` would cost more than everything
-        /// else.
+        /// The longest time that a record's sync can be deferred, including the time it is buffered. Default 50 ms.
+        /// Syncing each message published with `accepted` separately would cost more than all other work.
         package var syncDelay: Duration = .milliseconds(50)
         /// How long a sync may take before the node refuses publishes. Must be shorter than the timeout of `stored`
         /// replies. Default 3 s.
         package var slowSyncLimit: Duration = .seconds(3)
-        /// How many bytes may wait to be written before ``LogThread/hasRoom`` becomes false. Default 64 MiB.
+        /// How many bytes may be queued for writing before ``LogThread/hasRoom`` becomes false. Default 64 MiB.
         package var backlogLimit = 64 << 20
         /// How many bytes of closed segments the scrub checks per second; 0 turns it off. Default 4 MiB.
         package var scrubRate = 4 << 20
@@ -118,7 +117,7 @@ package final class LogThread: Sendable {
     ///
     /// - Messages of memory topics do not wake the thread until 1 MiB is queued. Only readers need them, and reads go
     ///   through the same queue.
-    /// - Records that nobody waits for wake the thread once. While more keep arriving, they are written together every
+    /// - Records whose sync is deferred wake the thread once. While more keep arriving, they are written together every
     ///   ``Settings/writeDelay``.
     ///
     /// - Parameter bytes: approximate size of the batch in memory, from ``LogLoop/cost(of:)``.
@@ -137,7 +136,7 @@ package final class LogThread: Sendable {
         return urgency
     }
 
-    /// How many bytes may be queued before the thread is woken even for records that nobody waits for: 1 MiB.
+    /// How many bytes may be queued before the thread is woken even for records whose sync is deferred: 1 MiB.
     private static let quietByteLimit = 1 << 20
 
     package func wake() { mailbox.wake() }
@@ -145,16 +144,16 @@ package final class LogThread: Sendable {
     /// Whether the write backlog is within its limit. Publishes must be refused while it is not.
     package var hasRoom: Bool { backlog.load(ordering: .relaxed) <= settings.backlogLimit }
 
-    /// Skips positions that no node has any more.
+    /// Skips journal positions that no node has any more.
     package func skip(_ run: AbsentRun) { mailbox.put(.skip(run)) }
 
-    /// Reads from a topic. `reply` is called on the log thread, once all records are appended that the read includes.
+    /// Reads from a topic. `reply` is called on the log thread, once all records that the read covers are appended.
     package func read(_ read: TopicRead, reply: @escaping @Sendable (Result<TopicPage, StorageError>) -> Void) {
         mailbox.put(.read(read, reply))
     }
 
-    /// Returns the file positions of messages. `reply` is called on the log thread, once all records are appended that
-    /// the survey includes.
+    /// Returns the file positions of messages. `reply` is called on the log thread, once all records that the survey
+    /// covers are appended.
     package func survey(_ read: SurveyRead, reply: @escaping @Sendable (SurveyPage?) -> Void) {
         mailbox.put(.survey(read, reply))
     }
@@ -193,7 +192,7 @@ package final class LogThread: Sendable {
     /// Records the result of asking peers for a damaged range, and writes back the records that have arrived.
     package func resolve(_ run: AbsentRun, _ outcome: RepairOutcome) { mailbox.put(.resolve(run, outcome)) }
 
-    /// Writes and syncs the queued records, closes the log and joins the threads. Reads that still wait fail.
+    /// Writes and syncs the queued records, closes the log and joins the threads. Pending reads fail.
     package func close() {
         let threads = threads.withLock { threads in
             defer { threads = [] }

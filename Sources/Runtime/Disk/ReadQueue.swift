@@ -1,10 +1,10 @@
 import Journal
 import Model
 
-/// Reads of clients and peers, answered in order.
+/// Read requests from clients and peers, answered in order.
 ///
-/// The log thread answers one read at a time and checks for records to write in between. The queue is bounded by its
-/// users: a client connection has one read at a time, a peer connection a few.
+/// The log thread answers one read at a time and checks for records to write in between. The queue needs no limit: each
+/// client connection has at most one pending read, and each peer connection has only a few.
 struct ReadQueue {
     enum Read {
         case topic(TopicRead, @Sendable (Result<TopicPage, StorageError>) -> Void)

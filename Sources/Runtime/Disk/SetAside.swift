@@ -6,9 +6,9 @@ import Model
 /// directory.
 ///
 /// Nothing is deleted. All `.roost` files are moved except the empty disk reserve. The identity file is moved last:
-/// after a crash in between, the directory still belongs to the removed node, and the next start moves the rest.
+/// after a crash partway through, the directory still belongs to the removed node, and the next start moves the rest.
 enum SetAside {
-    /// The folder for the data of one run of a node.
+    /// The folder for the data set aside under this identity.
     static func folder(of identity: IdentityFile) -> String { "set-aside-\(identity.node)-\(identity.epoch)" }
 
     /// Moves the files and returns the path of the folder.

@@ -5,9 +5,9 @@ import NIOCore
 
 /// A client's connection: the last handler of its channel, and a receiver in the hub. Confined to its loop.
 ///
-/// This class has what all protocols share: how a session starts and ends, and how bytes are sent. Bytes are sent at
-/// the end of the loop's tick (see ``Outbound``). If more than the high watermark is waiting, the shard stops the live
-/// deliveries to this connection.
+/// This class implements what all protocols share: how a session starts and ends, and how bytes are sent. Bytes are
+/// sent at the end of the loop's tick (see ``Outbound``). If the queued output exceeds the high watermark, the shard
+/// stops live deliveries to this connection.
 class ClientConnection: ChannelInboundHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundOut = ByteBuffer
@@ -25,14 +25,14 @@ class ClientConnection: ChannelInboundHandler {
     private(set) var context: ChannelHandlerContext?
     private(set) var connection: ConnectionID?
     private(set) var isCongested = false
-    /// Whether the client is being moved to another node. Nothing more is read from it then.
+    /// Whether the client is being moved to another node. If so, the node no longer reads from the client.
     private(set) var isMoving = false
-    /// Whether the client is a console, which stays on a node that an operator has drained.
+    /// Whether the client is a console. Consoles stay connected when an operator drains the node.
     var isConsole = false
     /// Needed only to open the session.
     private var opening: ClientOpening?
     private var permit: ConnectionPermit?
-    /// Why the connection ended, in words for operators. The first recorded reason is kept.
+    /// Why the connection ended, as text for operators. The first recorded reason is kept.
     private var endReason: String?
     /// Whether the upgrade response is held back until the protocol's initial subscriptions are active. A client that
     /// has just connected then misses no messages.
@@ -62,7 +62,7 @@ class ClientConnection: ChannelInboundHandler {
         self.opening = nil
         permit = loop.removePermit(of: context.channel)
         if !opening.isSecure { outbound = Outbound(descriptor: descriptor(of: context)) }
-        // This sends the notice that opens the session, so write the greeting before it.
+        // Opening the session sends a notice, so the greeting must be written first.
         let connection = loop.open(
             { connection in
                 self.connection = connection
@@ -79,14 +79,14 @@ class ClientConnection: ChannelInboundHandler {
         submitDialectRequests(requests.map { (connection, $0) })
     }
 
-    /// Sends what was held back. Call it when the first reply has arrived or the connection ends.
+    /// Sends the output that was held back. Call it when the first reply has arrived or the connection ends.
     func releaseOutput() {
         guard isOutputHeld else { return }
         isOutputHeld = false
         if !outbound.queue.isEmpty { needsFlush() }
     }
 
-    /// Submits the dialect's own requests, which the client did not send.
+    /// Submits requests that the dialect generated itself.
     func submitDialectRequests(_ requests: [(connection: ConnectionID, request: Request)]) {
         if !requests.isEmpty { loop.submit(requests) }
     }
@@ -128,7 +128,7 @@ class ClientConnection: ChannelInboundHandler {
     }
 
     func errorCaught(context: ChannelHandlerContext, error: any Error) {
-        // A reset or an invalid TLS record: the client cannot be told.
+        // After a reset or an invalid TLS record, the client cannot be notified.
         recordEnd(because: "the connection was reset")
         context.close(promise: nil)
     }
@@ -171,7 +171,8 @@ class ClientConnection: ChannelInboundHandler {
     /// Sends a ping, and closes the connection if the client no longer responds.
     func ping() {}
 
-    /// Sends a ping with a number, to find out whether the client reads. The answer is ``FrontLoop/pingAnswered(_:_:)``.
+    /// Sends a numbered ping to check whether the client is reading. The pong is reported to
+    /// ``FrontLoop/pingAnswered(_:_:)``.
     func ping(_ number: UInt64) {}
 
     /// Whether the client answers pings.
@@ -185,8 +186,8 @@ class ClientConnection: ChannelInboundHandler {
 
     // MARK: The end
 
-    /// Moves the client to another node. Stops reading, waits for the pending replies, but at most ``moveLimit``, then
-    /// tells the client where to reconnect and closes with 1012.
+    /// Moves the client to another node. Stops reading, waits up to ``moveLimit`` for pending replies, then tells the
+    /// client where to reconnect and closes with 1012.
     func move(retryAfter delay: Duration, nodes: [String]) {
         guard stage == .open, !isMoving else { return }
         isMoving = true
@@ -227,13 +228,13 @@ class ClientConnection: ChannelInboundHandler {
     }
 }
 
-/// What a connection needs only at its start.
+/// The state that a connection needs only while it opens.
 final class ClientOpening {
     /// Nil if the client has not authenticated yet.
     let principal: Principal?
     /// Bytes to send before everything else: the response to the upgrade.
     let greeting: ByteBuffer
-    /// If set, the connection is accepted only to tell the client this refusal.
+    /// If set, the connection is accepted only to send the client this refusal.
     let refusal: Refusal?
     /// Whether the channel uses TLS. Bytes must then go through the channel and not directly to the socket.
     let isSecure: Bool

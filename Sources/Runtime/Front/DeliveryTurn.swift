@@ -9,7 +9,7 @@ struct DeliveryTurn {
     static let slice = 512
     /// The longest duration of a turn: 5 ms.
     static let length: Duration = .milliseconds(5)
-    /// How long the loop waits for its sockets after a turn if none of them is ready: 50 µs.
+    /// How long the loop waits for socket events after a turn, if no socket is ready: 50 µs.
     static let pause: Duration = .microseconds(50)
 
     private var began = MonotonicTime.zero

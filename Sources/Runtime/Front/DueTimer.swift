@@ -1,6 +1,7 @@
 import NIOCore
 
-/// A timer that few connections have. A separate object, so that the others need only room for a reference.
+/// A timer that few connections need. It is a separate object, so connections without a timer store only a nil
+/// reference.
 final class DueTimer {
     private let scheduled: Scheduled<Void>
 

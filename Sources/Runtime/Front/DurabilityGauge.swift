@@ -2,15 +2,16 @@ import Synchronization
 
 /// The local sequence number up to which records are durable, written by another thread and read by a loop.
 ///
-/// The loop is woken only if it waits for an advance: most messages are published without waiting for the disk, and a
-/// wakeup costs more than a delivery. Each loop has one gauge for this node's disk and one for the replicas.
+/// The loop is woken only if it is waiting for the number to advance: most messages are published without waiting for
+/// the disk, and a wakeup costs more than a delivery. Each loop has one gauge for this node's disk and one for the
+/// replicas.
 package final class DurabilityGauge: Sendable {
     private let reached = Atomic<UInt64>(0)
     private let awaited = Atomic<Bool>(false)
 
     package init() {}
 
-    /// Whether the loop waits for an advance.
+    /// Whether the loop is waiting for more records to become durable.
     package var isAwaited: Bool { awaited.load(ordering: .sequentiallyConsistent) }
 
     /// Reports that everything up to `sequence` is durable. Returns whether the loop must be woken.
@@ -19,7 +20,7 @@ package final class DurabilityGauge: Sendable {
         return awaited.exchange(false, ordering: .sequentiallyConsistent)
     }
 
-    /// Returns the current position, and requests a wakeup at the next advance.
+    /// Returns the last durable local sequence number, and requests a wakeup when it advances.
     ///
     /// If this runs at the same time as ``advance(to:)``, at least one of the two sees the effect of the other.
     ///

@@ -78,7 +78,7 @@ package struct Front: Sendable {
 
     /// Accepts connections on an address, with or without TLS.
     ///
-    /// - Parameter socket: a socket that already listens there, to take over.
+    /// - Parameter socket: an existing listening socket for this address, to use instead of a new socket.
     package func listen(
         on hostPort: HostPort, taking socket: NIOBSDSocket.Handle? = nil, security: NIOSSLContext? = nil
     ) async throws -> FrontListener {

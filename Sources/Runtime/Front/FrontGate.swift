@@ -17,7 +17,7 @@ package final class FrontGate: Sendable {
     /// Refuses new requests from now on, or accepts them again.
     package func close(_ isClosed: Bool = true) { isClosing.store(isClosed, ordering: .relaxed) }
 
-    /// Refuses every request from now on, because the parts that would answer it are about to stop.
+    /// Refuses every request from now on, because the components that would answer it are about to stop.
     package func seal() { isSealed.store(true, ordering: .sequentiallyConsistent) }
 
     /// Counts a request until ``end()``. Returns whether it may be answered.

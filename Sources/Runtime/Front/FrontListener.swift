@@ -15,12 +15,12 @@ struct FrontShared: Sendable {
 
 /// Accepts connections on one address and distributes them over the loops.
 package struct FrontListener: Sendable {
-    /// Length of the system's queue of connections that are not accepted yet.
+    /// Length of the kernel's queue of pending connections.
     static let backlog: Int32 = 4_096
 
     private let channel: any Channel
 
-    /// The listen address. If port 0 was requested, this has the port that the system chose.
+    /// The listen address. If port 0 was requested, this contains the port that the system chose.
     package var hostPort: HostPort {
         let address = channel.localAddress
         return HostPort(host: address?.ipAddress ?? "", port: UInt16(address?.port ?? 0))
@@ -29,7 +29,7 @@ package struct FrontListener: Sendable {
     /// Binds the address and starts to accept connections.
     ///
     /// - Parameters:
-    ///   - socket: a socket that already listens there, to take over; nil to create one.
+    ///   - socket: an existing listening socket for this address; nil to create a new socket.
     ///   - security: the TLS context, read for each connection; nil for connections without TLS.
     static func bind(
         _ hostPort: HostPort, socket: NIOBSDSocket.Handle?, group: any EventLoopGroup,

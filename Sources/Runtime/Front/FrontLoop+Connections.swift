@@ -10,7 +10,7 @@ package struct ConnectionDescription: Sendable {
     package let address: NetworkAddress?
     /// The name of the client's protocol.
     package let dialect: String
-    /// Bytes that wait to be sent.
+    /// Bytes queued for sending.
     package let queuedBytes: Int
     /// Recent rate of messages from the client, per second.
     package let rate: Double
@@ -65,7 +65,7 @@ package struct ConnectionPage: Sendable {
 }
 
 extension FrontLoop {
-    /// Lists the client connections from an index on, sorted by index unless the search has another order.
+    /// Lists the client connections starting at an index, sorted by index unless the search specifies another order.
     func connections(from first: UInt32, _ search: ConnectionSearch) -> ConnectionPage {
         var page = ConnectionPage()
         let end = min(owners.count, Int(first) + ConnectionSearch.scanLimit)
@@ -109,7 +109,8 @@ extension FrontLoop {
         }
     }
 
-    /// Disconnects a user's clients in one range of connection indexes. Returns how many, and the index at which to continue.
+    /// Disconnects a user's clients in one range of connection indexes. Returns the number disconnected, and the index
+    /// at which to continue.
     func disconnect(user: String, from first: UInt32) -> (count: Int, next: UInt32?) {
         let end = min(owners.count, Int(first) + ConnectionSearch.scanLimit)
         let found = clients(min(Int(first), end)..<end, ConnectionSearch(user: user)).compactMap(\.connection)
@@ -160,11 +161,11 @@ package struct MessageRate {
 }
 
 extension ClientConnection {
-    /// Bytes that wait to be sent, in this queue and in the channel.
+    /// Unsent bytes, in this connection's queue and in the channel.
     var queuedBytes: Int {
         var waiting = outbound.queuedBytes
         do { waiting += try context?.channel.syncOptions?.getOption(.bufferedWritableBytes) ?? 0 } catch {
-            // The channel has just closed, so nothing waits there.
+            // The channel has just closed, so it has no queued bytes.
         }
         return waiting
     }

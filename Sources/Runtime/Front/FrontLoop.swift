@@ -6,8 +6,8 @@ import NIOCore
 /// One event loop's part of the front: its shard, its hub and its connections. Confined to the loop, so it needs no
 /// locks.
 ///
-/// Requests, records and answers go into the shard, which returns effects. The loop performs them in order. If this
-/// closes or congests a connection, the shard is informed, and its new effects follow the current ones.
+/// Requests, records and answers go into the shard, which returns effects. The loop performs them in order. If an
+/// effect closes or congests a connection, the shard is informed, and its new effects run after those already queued.
 package final class FrontLoop {
     package let index: Int
     package let eventLoop: any EventLoop
@@ -49,8 +49,8 @@ package final class FrontLoop {
     private var pinging: RepeatedTask?
     private var pingRound = 0
     private var sessionCount: UInt64 = 0
-    /// 56 random bits for this run of the loop. With a counter behind it, a session id has at most 15 bytes up to 1.6
-    /// million sessions. Swift stores strings of this length without an allocation.
+    /// 56 random bits, chosen when the loop starts. A session id is this prefix plus a counter, and fits in 15 bytes
+    /// for the first 1.6 million sessions. Swift stores strings of this length without an allocation.
     private let sessionPrefix: String
     /// Whether the node is stopping or leaving.
     private var isDraining = false
@@ -160,7 +160,7 @@ package final class FrontLoop {
 
     /// Closes a session.
     ///
-    /// - Parameter reason: why it ended, in words for operators; nil for a session that is not a client's own.
+    /// - Parameter reason: why the session ended, as text for operators; nil unless this is a client's main session.
     func closed(_ connection: ConnectionID, because reason: String? = nil) {
         guard owner(connection) != nil else { return }
         let end = reason.map { SessionEnd(at: settings.clock().wall, because: $0) }
@@ -184,8 +184,8 @@ package final class FrontLoop {
         if !isDeliveryDue { deliver() }
     }
 
-    /// Delivers the first records in the mailbox. Schedules the next delivery if there are more, or if the turn is over, so
-    /// that the loop checks its sockets first.
+    /// Delivers the first records in the mailbox. Schedules the next delivery if there are more, or if the turn is
+    /// over, so that the loop checks its sockets first.
     private func deliver() {
         let now = settings.clock()
         turn.startSlice(at: now.monotonic)
@@ -207,7 +207,7 @@ package final class FrontLoop {
         deliver()
     }
 
-    /// Called when the disk or the replicas have advanced and this loop waits for that.
+    /// Called when more records are synced or replicated, if this loop is waiting for them.
     func durabilityHasAdvanced() { executeEffects() }
 
     func congested(_ connection: ConnectionID) {
@@ -338,7 +338,7 @@ package final class FrontLoop {
         scheduleWakeUp()
     }
 
-    /// Ends the turn: everything for clients has been written to their sockets.
+    /// Ends the turn: all client output has been written to the sockets.
     func endTurn() {
         ledger.endTurn()
         if shard.isMeasuring { shard.sent(at: settings.clock()) }
@@ -451,7 +451,7 @@ package final class FrontLoop {
     /// Clients that are moved at about the same time get a random reconnect delay up to this.
     private static let moveSpread: Duration = .milliseconds(500)
 
-    /// Number of requests of a connection without a reply.
+    /// Number of unanswered requests on a connection.
     func pendingCount(of connection: ConnectionID) -> Int { shard.pendingCount(of: connection) }
 
     /// Cancels timers and closes all connections. Returns a future for each, which completes when it is closed.
@@ -477,7 +477,8 @@ package final class FrontLoop {
         channels[ObjectIdentifier(channel)] = (channel, permit)
     }
 
-    /// Removes a connection that becomes a client, and returns its permit. The client must end it.
+    /// Unregisters a connection that becomes a client, and returns its permit. The client connection must end the
+    /// permit.
     func removePermit(of channel: any Channel) -> ConnectionPermit? {
         channels.removeValue(forKey: ObjectIdentifier(channel))?.permit
     }

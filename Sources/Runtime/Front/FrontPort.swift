@@ -67,7 +67,7 @@ package struct FrontPort: Sendable {
     /// Delivers a message from another event loop, of this node or a peer.
     package func deliver(_ peerMessage: PeerMessage) { run { $0.deliver(peerMessage) } }
 
-    /// Returns a message that this loop sent and that could not be delivered.
+    /// Hands an undeliverable message back to this loop, which sent it.
     package func returnUndelivered(_ peerMessage: PeerMessage) { run { $0.returnUndelivered(peerMessage) } }
 
     /// Reports which other nodes are alive and reachable.
@@ -79,9 +79,9 @@ package struct FrontPort: Sendable {
     /// Replaces the credentials for new connections.
     func setAuthentication(_ authentication: Authentication) { run { $0.authentication = authentication } }
 
-    /// Runs commands of one principal in order, as if a client had sent them. Returns one reply for each.
+    /// Runs commands in order on behalf of one principal, as if a client had sent them. Returns one reply for each.
     ///
-    /// - Parameter address: the client's address; nil for commands of the node itself.
+    /// - Parameter address: the client's address; nil for internal commands.
     package func perform(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress? = nil
     ) async -> [Reply] {
@@ -102,13 +102,13 @@ package struct FrontPort: Sendable {
         await perform([command], as: principal, from: address)[0]
     }
 
-    /// Number of connections of the loop that are subscribed to a topic.
+    /// Number of connections on this loop that are subscribed to a topic.
     package func subscriberCount(of topic: TopicName) async -> Int { await ask { $0.subscriberCount(of: topic) } ?? 0 }
 
     /// Number of subscribed connections for each topic. Topics without subscribers are omitted.
     package func subscriberCounts() async -> [TopicName: UInt64] { await ask { $0.subscriberCounts } ?? [:] }
 
-    /// Lists the loop's client connections from an index on.
+    /// Lists the loop's client connections starting at an index.
     func connections(from first: UInt32, _ search: ConnectionSearch) async -> ConnectionPage {
         await ask { $0.connections(from: first, search) } ?? ConnectionPage()
     }
@@ -116,12 +116,13 @@ package struct FrontPort: Sendable {
     /// Closes a client's connection. Returns its user, or nil if the connection no longer exists.
     func disconnect(_ connection: ConnectionID) async -> String? { await ask { $0.disconnect(connection) } ?? nil }
 
-    /// Closes a user's connections in one range of connection indexes. Returns how many, and the index at which to continue.
+    /// Closes a user's connections in one range of connection indexes. Returns the number closed, and the index at
+    /// which to continue.
     func disconnect(user: String, from first: UInt32) async -> (count: Int, next: UInt32?) {
         await ask { $0.disconnect(user: user, from: first) } ?? (0, nil)
     }
 
-    /// Returns a refusal if the principal may not see figures and connections.
+    /// Returns a refusal if the principal may not see statistics and connections.
     func refusalOfMonitoring(to principal: Principal) async -> Refusal? {
         await ask { $0.refusalOfMonitoring(to: principal) } ?? .draining
     }

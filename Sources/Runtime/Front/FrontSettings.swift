@@ -11,8 +11,8 @@ package struct FrontSettings: Sendable {
     package static let envelopeLimit = 65_536
     /// Whether to accept permessage-deflate if a client offers it. Default true.
     package var compresses = true
-    /// Messages to clients are compressed from this size on, in bytes. Smaller ones save little and cost the receivers
-    /// time. Default 256.
+    /// The minimum size in bytes at which messages to clients are compressed. Compressing smaller messages saves little
+    /// and costs the receivers time. Default 256.
     package var compressionThreshold = 256
     /// Whether to send a message to many sockets with one system call (io_uring). By default, only if this is faster.
     package var sendBatching = SendBatching.automatic
@@ -24,7 +24,7 @@ package struct FrontSettings: Sendable {
     /// Maximum number of connections per address. Further upgrades are refused with 503. nil means no limit. Default
     /// 10,000.
     package var connectionsPerAddress: Int? = 10_000
-    /// Addresses without this limit. Default: loopback.
+    /// Addresses exempt from the per-address limit. Default: loopback.
     package var exemptAddresses = AddressBlock.loopback
     /// Proxies whose `X-Forwarded-For` is trusted. Default none.
     package var trustedProxies: [AddressBlock] = []
@@ -36,15 +36,15 @@ package struct FrontSettings: Sendable {
     /// Maximum requests per second on an HTTP connection. Further ones are refused with 429. nil means no limit.
     /// Default nil.
     package var requestsPerSecond: Int?
-    /// How many HTTP requests are accepted in a burst. nil means those of one second. Default nil.
+    /// How many HTTP requests are accepted in a burst. nil means one second's worth of requests. Default nil.
     package var requestBurst: Int?
     /// High watermark of a connection's output in bytes. Above it, live deliveries stop and the client is served from
     /// the log. Default 256 KiB.
     package var outboundHighMark = 262_144
     /// Low watermark of a connection's output in bytes. Below it, deliveries continue. Default 64 KiB.
     package var outboundLowMark = 65_536
-    /// How many bytes of replies a congested connection may cause before the node stops reading from it. Default 256
-    /// KiB.
+    /// How many bytes of replies may be queued for a congested connection before the node stops reading from it.
+    /// Default 256 KiB.
     package var unreadReplyLimit = 262_144
     /// Maximum size of a request head in bytes. Larger ones are answered with 431. Default 16 KiB.
     package var headLimit = RequestHead.defaultLimit
@@ -54,8 +54,8 @@ package struct FrontSettings: Sendable {
     package var headTimeout: Duration = .seconds(10)
     /// Interval between pings. Default 30 s.
     package var pingInterval: Duration = .seconds(30)
-    /// A connection without any sign of life for this long after a ping is closed with 1008. Rounded to whole ping
-    /// intervals. Default 60 s.
+    /// A connection that stays silent for this long after a ping is closed with 1008. Rounded to whole ping intervals.
+    /// Default 60 s.
     package var pongTimeout: Duration = .seconds(60)
     /// Timeout for the peer's answer to a close frame. Default 5 s.
     package var closeTimeout: Duration = .seconds(5)
@@ -64,7 +64,7 @@ package struct FrontSettings: Sendable {
     package var halfClosedLimit: Duration = .seconds(5)
     /// Timeout for idle HTTP connections. Default 60 s.
     package var idleTimeout: Duration = .seconds(60)
-    /// The time over which a drain moves the clients, unless the operator gives another. Default 5 s.
+    /// The time over which a drain moves the clients, unless the operator specifies a different window. Default 5 s.
     package var drainWindow: Duration = .seconds(5)
     /// The allowed lengths of a drain, in seconds.
     static let drainSeconds = 0...3_600

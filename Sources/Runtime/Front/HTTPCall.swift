@@ -1,13 +1,13 @@
 import Broker
 import Model
 
-/// A short session for an endpoint without a persistent connection, such as HTTP. It has a few requests and gets a
+/// A short session for an endpoint without a persistent connection, such as HTTP. It submits a few requests and gets a
 /// reply to each.
 ///
 /// Confined to its loop.
 final class HTTPCall {
     private let commands: [Command]
-    /// The client's address; nil for calls of the node itself.
+    /// The client's address; nil for internal calls.
     let address: NetworkAddress?
     /// When the principal's token expires, which ends the session.
     private let expiry: WallTime?
@@ -18,7 +18,7 @@ final class HTTPCall {
     private var answer: (@Sendable ([Reply]) -> Void)?
 
     /// - Parameters:
-    ///   - address: the client's address; nil for calls of the node itself.
+    ///   - address: the client's address; nil for internal calls.
     ///   - each: called with every reply as it arrives; nil if only the last reply to each command matters.
     ///   - answer: called once at the end, with one reply for each command, in order.
     init(
@@ -43,7 +43,8 @@ final class HTTPCall {
 
     /// Stores a reply. Returns whether all commands have been answered.
     ///
-    /// Replies can arrive in any order: a command that waits for the disk is answered after later ones that do not.
+    /// Replies can arrive in any order: a command that waits for the disk is answered after later commands that do not
+    /// wait.
     func record(_ reply: Reply, to reference: RequestReference) -> Bool {
         guard let index = reference.batch.map(Int.init), replies.indices.contains(index), replies[index] == nil else {
             return false
@@ -78,7 +79,7 @@ final class HTTPCall {
 }
 
 extension FrontLoop {
-    /// Runs commands of one principal in order. `answer` receives one reply for each.
+    /// Runs commands in order on behalf of one principal. `answer` receives one reply for each.
     func perform(
         _ commands: [Command], as principal: Principal, from address: NetworkAddress?,
         answer: @escaping @Sendable ([Reply]) -> Void
@@ -99,7 +100,7 @@ extension FrontLoop {
     ) -> ConnectionID {
         let call = HTTPCall([command], as: principal, from: address, each: each) { _ in ended() }
         let connection = open({ _ in .httpCall(call) }, principal: principal, speaking: SessionSummary.requestDialect)
-        // The shard treats the call as a congested client, except when it requests the next reply.
+        // The shard treats the call as a congested client, except when the caller requests the next reply.
         congested(connection)
         submit(call.requests.map { (connection, $0) })
         return connection

@@ -5,7 +5,7 @@ import WebSocket
 /// requests.
 ///
 /// Proxies reuse connections, so a WebSocket upgrade may follow other requests, even before they are answered. The
-/// relay knows where each request starts (``RequestFraming``). It holds an upgrade back, with all bytes behind it,
+/// relay knows where each request starts (``RequestFraming``). It holds an upgrade back, with all bytes that follow it,
 /// until all earlier responses are written, and then decides as the ``Sniffer`` does. If the upgrade is accepted, the
 /// HTTP side ends and a ``ClientConnection`` replaces the relay. Otherwise HTTP continues if the connection can stay
 /// open.
@@ -24,7 +24,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var context: ChannelHandlerContext?
     private var stream: HTTPStream?
     private var stage = Stage.relaying
-    /// Received bytes that are not passed on yet: an incomplete request head, or an upgrade and everything behind it.
+    /// Received bytes that are not passed on yet: an incomplete request head, or an upgrade and everything after it.
     private var held = ByteBuffer()
     private var hasPassedBytes = false
     private var requests = 0
@@ -33,18 +33,19 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     private var isPaused = false
     /// Whether the HTTP side has asked for more data while the relay was paused.
     private var hasPendingRead = false
-    /// Whether the last request waits for `100 Continue` before it sends its body.
+    /// Whether the client is waiting for `100 Continue` before it sends the body of its last request.
     private var mustSendContinue = false
 
     /// Maximum number of pending requests on a connection; later ones are not examined yet. When a client closes the
-    /// connection, the kernel returns everything it had sent, which may be thousands of requests.
+    /// connection, the kernel returns everything the client had sent, which may be thousands of requests.
     private static let pipelineLimit = 16
 
     private enum Stage {
         case relaying
-        /// An upgrade waits for the responses before it. Its head is the first `count` bytes in `held`.
+        /// An upgrade is waiting for earlier responses to be written. Its head is the first `count` bytes in `held`.
         case upgradeWaiting(UpgradeNegotiator.UpgradeRequest, count: Int)
-        /// An invalid request waits for the responses before its own, which is the last one.
+        /// An invalid request is waiting for earlier responses to be written. Its error is the last response on the
+        /// connection.
         case refused(RequestProblem)
         /// No further request is answered. Bytes are read and dropped, to notice when the connection ends.
         case finishing
@@ -201,8 +202,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         stream?.receive(bytes)
     }
 
-    /// Completes a read. If nothing was passed to the HTTP side, it will not ask for more, so the relay reads on
-    /// itself.
+    /// Completes a read. If nothing was passed to the HTTP side, it will not ask for more, so the relay starts the next
+    /// read itself.
     private func completeRead() {
         switch stage {
         case .upgradeWaiting, .over: break
@@ -221,7 +222,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         context?.writeAndFlush(wrapOutboundOut(ByteBuffer(string: "HTTP/1.1 100 Continue\r\n\r\n")), promise: nil)
     }
 
-    /// Accepts no more requests. The HTTP side sees the end of input after it has answered the earlier ones.
+    /// Accepts no more requests. The HTTP side sees the end of input after it has answered the earlier requests.
     private func stopAcceptingRequests() {
         guard ignoreRequests() else { return }
         // The HTTP side must see the bytes of this read before the end of input.
@@ -229,7 +230,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         stream?.endInput()
     }
 
-    /// Ignores all further input. Returns false if that was already the case.
+    /// Ignores all further input. Returns false if input was already being ignored.
     @discardableResult
     private func ignoreRequests() -> Bool {
         switch stage {
@@ -296,7 +297,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         }
     }
 
-    /// Ends the HTTP side, and replaces the relay by a client connection, which gets the remaining bytes.
+    /// Ends the HTTP side, and replaces the relay with a client connection, which gets the remaining bytes.
     private func switchToClient(_ connection: () -> ClientConnection, _ context: ChannelHandlerContext) {
         let rest = held
         end()
@@ -354,7 +355,7 @@ extension HTTPRelay: HTTPStreamCarrier {
         sendContinue()
         if isPaused, case .relaying = stage {
             isPaused = false
-            // This is called during a write of the HTTP side. Let that return before passing on more.
+            // The HTTP side is in the middle of a write. Let the write return before passing on more requests.
             context?.eventLoop.assumeIsolated().execute {
                 self.relay()
                 self.completeRead()
@@ -364,7 +365,7 @@ extension HTTPRelay: HTTPStreamCarrier {
             }
         }
         guard isWaiting, responses == requests else { return }
-        // This is called during a write of the HTTP side. Let that return before ending it.
+        // The HTTP side is in the middle of a write. Let the write return before ending the HTTP side.
         context?.eventLoop.assumeIsolated().execute { self.awaitEarlierResponses() }
     }
 }

@@ -2,10 +2,10 @@ import Glibc
 
 /// Enlarges the heap of the calling thread in advance, to avoid a system call for each new page.
 ///
-/// In threads other than the first, glibc grows the heap one page at a time, each with an `mprotect(2)`. On a loop that
-/// stores messages, this took 7 % of the time. Once enlarged, most of the heap remains usable after its memory is
-/// returned to the system. So this costs address space, but memory only for a moment. It has no effect if the system
-/// does not overcommit memory (`vm.overcommit_memory` 2).
+/// In threads other than the main thread, glibc grows the heap one page at a time, each with an `mprotect(2)`. On a
+/// loop that stores messages, this took 7 % of the time. Once enlarged, most of the heap remains usable after its
+/// memory is returned to the system. So this costs address space, but memory only for a moment. It has no effect if the
+/// system does not overcommit memory (`vm.overcommit_memory` 2).
 ///
 /// - Parameter bytes: at most 64 MiB, the maximum size of such a heap.
 func reserveHeap(_ bytes: Int = 48 << 20) {
@@ -13,6 +13,6 @@ func reserveHeap(_ bytes: Int = 48 << 20) {
     // Small enough to be allocated on the heap and not with its own `mmap` (mallopt(3), M_MMAP_THRESHOLD).
     let block = 64_000
     let blocks = (0..<bytes / block).map { _ in malloc(block) }
-    // Free in reverse order, so that each block merges with the free memory behind it.
+    // Free in reverse order, so that each block merges with the free memory after it.
     for block in blocks.reversed() { free(block) }
 }

@@ -5,7 +5,7 @@ import Synchronization
 /// A drained node moves its WebSockets and event streams to other nodes, and reports that it is not ready. It still
 /// replicates and answers HTTP requests. The state is independent of stopping and leaving, and ends with the process.
 package final class OperatorDrain: Sendable {
-    /// What `/readyz` and refused clients are told.
+    /// The reason given in `/readyz` and to refused clients.
     package static let reason = "this node is drained"
 
     private let ports: [FrontPort]

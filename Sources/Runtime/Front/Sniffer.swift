@@ -51,8 +51,8 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
 
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
         var bytes = unwrapInboundIn(data)
-        // A request head ends with a line break. Without one, do not parse everything again for each few bytes of a
-        // slow client.
+        // A request head ends with a line break, so parse only when a line break arrives. Otherwise a slow client would
+        // cause a full parse every few bytes.
         let endsLine = bytes.readableBytesView.contains(0x0A)
         received.writeBuffer(&bytes)
         guard !isDecided, let loop = front.confined else { return }

@@ -4,7 +4,7 @@ import NIOCore
 import NIOHTTP1
 import NIOPosix
 
-/// Answers health checks while the node still reads its data directory. It then hands the listening socket to the
+/// Answers health checks while the node is still reading its data directory. It then hands the listening socket to the
 /// front, so that no connection is refused in between.
 ///
 /// `/healthz` is answered with 200, because the process is alive. Everything else is answered with 503 and the reason.

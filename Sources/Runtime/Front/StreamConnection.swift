@@ -91,7 +91,7 @@ final class StreamConnection: ClientConnection {
         if head == nil { write(ByteBuffer(bytes: text)) } else { held.append(text) }
     }
 
-    /// Writes the head and the output that waits for it.
+    /// Writes the response head, then the output that was held back.
     private func start() {
         guard let head else { return }
         self.head = nil

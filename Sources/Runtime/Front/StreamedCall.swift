@@ -10,7 +10,7 @@ final class StreamedCall: Sendable {
     private let port: FrontPort
     private let connection = Mutex<ConnectionID?>(nil)
 
-    /// - Parameter address: the client's address; nil for calls of the node itself.
+    /// - Parameter address: the client's address; nil for internal calls.
     init(_ command: Command, as principal: Principal, from address: NetworkAddress? = nil, on port: FrontPort) {
         self.port = port
         (replies, continuation) = AsyncStream.makeStream(of: Reply.self)

@@ -6,7 +6,7 @@ import Synchronization
 enum SystemTime {
     case monotonic
     case realtime
-    /// Like `monotonic`, but includes the time in which the machine is suspended.
+    /// Like `monotonic`, but includes the time during which the machine is suspended.
     case sinceBoot
 }
 
@@ -28,7 +28,7 @@ func nanoseconds(of clock: SystemTime) -> Int64 {
 final class SystemCalendar: Sendable {
     static let shared = SystemCalendar()
 
-    /// Milliseconds from the steady clock to the calendar, as last updated under the lock.
+    /// The calendar's offset from the steady clock in milliseconds, as last updated under the lock.
     private let offset: Atomic<Int64>
     private let deviationInMilliseconds = Atomic<Int64>(0)
     private let calendar: Mutex<Calendar>

@@ -4,8 +4,8 @@ import Model
 import NIOCore
 import WebSocket
 
-/// Decides on requests for a WebSocket or an event stream. Checks the endpoint, the connection limits, the handshake
-/// and the credentials.
+/// Accepts or refuses requests for a WebSocket or an event stream. Checks the endpoint, the connection limits, the
+/// handshake and the credentials.
 ///
 /// It counts refusals, but the caller writes the response. Confined to its loop.
 struct UpgradeNegotiator {
@@ -51,7 +51,7 @@ struct UpgradeNegotiator {
         return UpgradeRequest(head: head, endpoint: .webSocket(endpoint))
     }
 
-    /// Decides on a request. Cheap checks come first, and tokens are verified last.
+    /// Accepts or refuses a request. Cheap checks come first, and tokens are verified last.
     ///
     /// - Parameter keepsAlive: whether the connection may stay open after a refusal.
     func decide(_ request: UpgradeRequest, keepsAlive: Bool) -> Decision {
@@ -189,6 +189,7 @@ struct UpgradeNegotiator {
 }
 
 extension RequestHead {
-    /// Whether the client says that it is a console. Any client can: a drain steers load, and is no access control.
+    /// Whether the client claims to be a console. Any client can claim this, because a drain only moves load and is not
+    /// access control.
     fileprivate var isFromConsole: Bool { queryItem("console") == "true" }
 }

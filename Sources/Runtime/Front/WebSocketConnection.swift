@@ -6,15 +6,16 @@ import WebSocket
 
 /// A client's WebSocket connection.
 ///
-/// If a client keeps sending requests without reading the replies, the node stops reading from it at a limit.
+/// If a client keeps sending requests without reading the replies, the node stops reading from it once the unread
+/// replies exceed a limit.
 final class WebSocketConnection: ClientConnection {
     /// The dialect, if it only translates messages. This avoids the overhead of ``DialectStep``s.
     private let translator: (any TranslatingDialect)?
     /// The negotiated compression window; nil for no compression.
     let window: DeflateWindow?
     private var assembler: MessageAssembler
-    /// Whether the client must authenticate first. Until then, only short messages are accepted, and only the one that
-    /// authenticates is processed.
+    /// Whether the client must authenticate first. Until then, only short messages are accepted, and only the
+    /// authentication message is processed.
     private var isUnauthenticated: Bool
     /// Bytes of replies written while the connection was congested.
     private var unreadReplies = 0
@@ -108,7 +109,7 @@ final class WebSocketConnection: ClientConnection {
     private func dispatch(_ events: [MessageEvent]) {
         guard connection != nil else { return }
         var requests: [(connection: ConnectionID, request: Request)] = []
-        // Combine the pongs of one read. Thousands of tiny frames in separate buffers would need much memory.
+        // Combine the pongs of one read. Thousands of tiny frames in separate buffers would need a lot of memory.
         var pongs: [UInt8] = []
         var pongCount = 0
         for event in events {
@@ -189,7 +190,8 @@ final class WebSocketConnection: ClientConnection {
             let session = loop.open(branch, of: self, connection)
             open.insert(branch, form, as: session)
             branches = open
-            // If the client is congested, the branch's events are served from the log, as for all its sessions.
+            // If the client is congested, the branch's events are served from the log, like those of the client's other
+            // sessions.
             if isCongested { loop.congested(session) }
         case .requestOn(let branch, let request):
             guard let session = branches?.connection(of: branch) else { return }
@@ -340,7 +342,7 @@ final class WebSocketConnection: ClientConnection {
 
     override var answersPings: Bool { true }
 
-    /// This ping does not count towards `pongTimeout`, because it is sent at any time.
+    /// This ping does not count towards `pongTimeout`, because it is sent outside the regular ping schedule.
     override func ping(_ number: UInt64) {
         var frame: [UInt8] = []
         FrameEncoder.ping(withUnsafeBytes(of: number.bigEndian, Array.init), into: &frame)
@@ -364,7 +366,8 @@ final class WebSocketConnection: ClientConnection {
         writeClose(code, reason)
         guard stage == .open else { return }
         stage = .closing
-        // Do not close at once: a TCP reset could destroy the close frame. The peer closes first, or the timeout does.
+        // Do not close at once: a TCP reset could destroy the close frame. Wait until the peer closes or the timeout
+        // expires.
         setReading(true)
         closeLater()
     }

@@ -83,7 +83,7 @@ struct GraphQLEndpoint: Sendable {
         return nil
     }
 
-    /// A refusal as a GraphQL error response, with the HTTP status that fits.
+    /// A refusal as a GraphQL error response, with the matching HTTP status.
     static func refusal(_ refusal: Refusal, type: String = "application/json; charset=utf-8") -> Response {
         let status = refusal.status
         return .content(

@@ -37,12 +37,12 @@ final class HTTPStream: Channel, ChannelCore {
     private let call = Mutex<StreamedCall?>(nil)
     /// How long a streamed call can continue after the client has closed its sending side.
     private let halfClosedLimit: Duration
-    /// Whether that time is over.
+    /// Whether `halfClosedLimit` has elapsed.
     private let isLimitReached = Atomic(false)
     /// Always set. It is optional only because `init` needs `self` to create the pipeline.
     private let storedPipeline = Mutex<ChannelPipeline?>(nil)
 
-    /// Creates a stream that is closed until ``begin()`` is called. Must be called on the event loop of `parent`.
+    /// Creates a stream that is closed until ``activate()`` is called. Must be called on the event loop of `parent`.
     init(
         parent: any Channel, carrier: any HTTPStreamCarrier, isSecure: Bool, budget: RequestBudget?,
         halfClosedLimit: Duration
@@ -71,7 +71,7 @@ final class HTTPStream: Channel, ChannelCore {
 
     // MARK: From the connection
 
-    /// Opens the stream and requests the first bytes. The HTTP handlers must have been added before.
+    /// Opens the stream and requests the first bytes. The HTTP handlers must already be in the pipeline.
     func activate() {
         isOpen.store(true, ordering: .relaxed)
         pipeline.fireChannelRegistered()
@@ -104,8 +104,8 @@ final class HTTPStream: Channel, ChannelCore {
 
     /// Signals that the client has closed its sending side. Responses can still be written.
     ///
-    /// Most clients have then closed the whole connection, which only a write would show. A query may write nothing for
-    /// a long time, so streamed calls are cancelled after a while.
+    /// Usually the client has closed the whole connection, but only a write would reveal that. A query may write
+    /// nothing for a long time, so streamed calls are cancelled after a while.
     func endInput() {
         guard isActive else { return }
         pipeline.fireUserInboundEventTriggered(ChannelEvent.inputClosed)

@@ -34,12 +34,12 @@ struct HTTPTakeover: Sendable {
     /// The number of connections that are being served.
     var servedCount: Int { served.count }
 
-    /// Waits until no connection is served any more. Call it only after all connections were closed and no new ones can
-    /// arrive.
+    /// Waits until all served connections have ended. Call it only after all connections were closed and no new ones
+    /// can arrive.
     func finished() async { await served.finished() }
 }
 
-/// Counts the connections that are being served, and resumes those who wait for the last one to end.
+/// Counts the connections that are being served, and resumes waiting tasks when the last connection ends.
 private final class ServedConnections: Sendable {
     private let state = Mutex((count: 0, waiting: [CheckedContinuation<Void, Never>]()))
 

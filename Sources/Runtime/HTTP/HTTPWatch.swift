@@ -91,7 +91,7 @@ final class HTTPWatch: ChannelDuplexHandler, RemovableChannelHandler {
         timer?.cancel()
         let channel = context.channel
         timer = context.eventLoop.assumeIsolated().scheduleTask(in: idleTimeout) {
-            // Once a request has arrived completely, answering it may take any time.
+            // Once a request has arrived completely, there is no time limit for answering it.
             guard self.isReadingRequest || self.unanswered == 0 else { return }
             self.count(channel) { $0[.idle] += 1 }
             channel.close(promise: nil)

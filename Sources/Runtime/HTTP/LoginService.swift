@@ -3,8 +3,8 @@ import Dispatch
 import Model
 import Synchronization
 
-/// Checks passwords, one at a time on a thread of its own, because each check takes 32 MiB and a noticeable part of a
-/// second.
+/// Checks passwords, one at a time on a dedicated thread, because each check takes 32 MiB and a noticeable fraction of
+/// a second.
 ///
 /// The number of waiting logins is bounded, in total and for each address. An address that sends wrong passwords must
 /// wait between attempts (``LoginThrottle``).
@@ -46,7 +46,7 @@ final class LoginService: Sendable {
         name: String, password: String, from address: NetworkAddress?
     ) async throws(Failure) -> (token: String, expiry: WallTime) {
         let wrong = Failure.refused(.authenticationFailed("user or password is wrong"))
-        // No user can have an invalid name. Names of any length must not get into the throttle's memory.
+        // No user can have an invalid name. Refuse it here, so that the throttle never stores arbitrarily long names.
         guard UserFile.isValid(name: name) else { throw wrong }
         let address = address?.subscriber
         try beginAttempt(name, address, at: clock().monotonic)
@@ -65,7 +65,7 @@ final class LoginService: Sendable {
         }
     }
 
-    /// How long after the login its token can be renewed: 30 days.
+    /// How long after a login the token can still be renewed: 30 days.
     static let renewalLimit: Duration = .seconds(30 * 86_400)
 
     /// Exchanges a login token for a newer one with the user's current roles and groups.

@@ -10,7 +10,7 @@ struct OperationsEndpoint: Sendable {
 
     func addRoutes(to router: Router<RoostContext>) {
         router.get("/healthz") { _, _ in
-            // Answers only after every event loop has answered; if one hangs, the probe times out.
+            // Answers only after every event loop has answered; if a loop hangs, the probe times out.
             for front in fronts { _ = await front.figures() }
             return Response.content(.ok, Array("ok\n".utf8), type: "text/plain; charset=utf-8")
         }

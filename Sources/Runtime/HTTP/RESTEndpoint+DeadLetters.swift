@@ -8,8 +8,8 @@ import Model
 /// `POST /api/v1/dead-letters/{topic}`: publishes dead letters to their original topic again. Requires the right to
 /// read the dead letters and to publish to the topic.
 extension RESTEndpoint {
-    /// The number of messages that are published at once and synced together. It is well below the limit of open
-    /// requests of a session.
+    /// The number of messages that are published at once and synced together. It is well below a session's limit on
+    /// pending requests.
     private static let batchSize = 50
 
     func retryDeadLetters(_ request: Request, _ context: RoostContext) async throws -> Response {

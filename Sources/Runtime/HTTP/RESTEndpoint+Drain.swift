@@ -4,7 +4,7 @@ import HummingbirdCore
 import JSON
 import Model
 
-/// `/api/v1/cluster/drain`: drains this node, and undoes that. Requires the right to manage the cluster.
+/// `/api/v1/cluster/drain`: drains this node, or cancels the drain. Requires the right to manage the cluster.
 extension RESTEndpoint {
     func drainNode(_ request: Request, _ context: RoostContext) async throws -> Response {
         _ = try principal(request).get()

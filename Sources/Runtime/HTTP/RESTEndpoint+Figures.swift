@@ -5,7 +5,7 @@ import HummingbirdCore
 import JSON
 import Model
 
-/// Figures of this node. They require the right to monitor.
+/// This node's statistics. Requires the right to monitor.
 extension RESTEndpoint {
     /// `GET /api/v1/subscribers?topic=…`: how many connections of this node are subscribed to a topic.
     func countSubscribers(_ request: Request, _ context: RoostContext) async throws -> Response {

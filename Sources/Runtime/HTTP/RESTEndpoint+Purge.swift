@@ -3,7 +3,7 @@ import Hummingbird
 import HummingbirdCore
 import JSON
 
-/// `POST /api/v1/cluster/purge`: has every node forget the names of deleted topics.
+/// `POST /api/v1/cluster/purge`: makes every node forget the names of deleted topics.
 extension RESTEndpoint {
     func purge(_ request: Request, _ context: RoostContext) async throws -> Response {
         let count = try await recording(AuditedAction(.purgeTopics, on: "$cluster"), request, context) {

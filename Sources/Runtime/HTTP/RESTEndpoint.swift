@@ -5,7 +5,7 @@ import JSON
 import Model
 import NIOCore
 
-/// The REST API: translates each request into a command, has the shard of the connection's event loop execute it, and
+/// The REST API: translates each request into a command, executes it on the shard of the connection's event loop, and
 /// writes the reply.
 struct RESTEndpoint: Sendable {
     /// The maximum size of a login request's body in bytes. It is small because the sender is not authenticated yet.
@@ -410,7 +410,7 @@ struct RESTEndpoint: Sendable {
     }
 
     private func read(_ request: Request, upTo limit: Int) async throws -> [UInt8] {
-        // Refuse a body that is too long by its Content-Length before reading it.
+        // If Content-Length exceeds the limit, refuse the body without reading it.
         if let length = request.headers[.contentLength].flatMap({ Int($0) }), length > limit {
             throw BodyTooLarge(limit: limit)
         }

@@ -20,8 +20,8 @@ final class RequestBudget: Sendable {
         bucket.withLock { bucket in bucket.tryAcquire(at: now) ? nil : bucket.nextToken - now }
     }
 
-    /// Whether a request counts against the limit. All do, except for public paths and for the parts of a backup, which
-    /// was counted when it started.
+    /// Whether a request counts against the limit. Public paths are exempt. So are backup downloads, because the
+    /// request that started the backup was already counted.
     static func counts(_ request: Request) -> Bool {
         let path = request.uri.path
         return !HTTPPaths.isOpen(path) && !(request.method == .get && path.hasPrefix("/api/v1/backups/"))

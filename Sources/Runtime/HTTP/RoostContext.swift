@@ -2,7 +2,7 @@ import Hummingbird
 import Logging
 import NIOCore
 
-/// The context of one HTTP request. Its channel tells which event loop, and so which shard, answers it.
+/// The context of one HTTP request. Its channel determines which event loop and shard handle the request.
 struct RoostContext: RequestContext {
     var coreContext: CoreRequestContextStorage
     let channel: any Channel

@@ -4,7 +4,7 @@ import Synchronization
 
 /// The event loops that serve clients.
 final class ClientLoops: Sendable {
-    /// By the numbers of their loops.
+    /// Keyed by loop number.
     private let ports = Mutex<[Int: FrontPort]>([:])
 
     /// All loops, ordered by their numbers.
@@ -15,7 +15,7 @@ final class ClientLoops: Sendable {
     func add(_ port: FrontPort, loop: Int) { ports.withLock { $0[loop] = port } }
 
     /// Tells all loops that the records up to this local sequence number are synced. The loops then answer the
-    /// publishers that wait for `stored`.
+    /// publishers waiting for `stored`.
     ///
     /// - Returns: whether a publisher on any loop waits for `replicated`.
     func reportDurable(through sequence: UInt64) -> Bool {
@@ -25,7 +25,7 @@ final class ClientLoops: Sendable {
     }
 
     /// Tells all loops that enough nodes have the records up to this local sequence number. The loops then answer the
-    /// publishers that wait for `replicated`.
+    /// publishers waiting for `replicated`.
     func reportReplicated(through sequence: UInt64) {
         for port in all { port.replicated(through: sequence) }
     }

@@ -5,8 +5,8 @@ enum ClusterKeyFile {
     /// The key file in the data directory, used if the configuration names none.
     static let name = "cluster.key"
 
-    /// Reads the configured key files. If there are none, reads the one in the data directory, or creates it with a
-    /// random key.
+    /// Reads the configured key files. If there are none, reads the key file in the data directory, or creates it with
+    /// a random key.
     static func load(_ configuration: NodeConfiguration) throws -> ClusterKeyRing {
         let paths = configuration.clusterKeyFiles
         if !paths.isEmpty {

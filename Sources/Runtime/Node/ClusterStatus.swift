@@ -19,7 +19,7 @@ package struct ClusterStatus: Sendable, Equatable {
         /// started.
         package let state: String
         package let incarnation: UInt64
-        /// Identifies the run of the member's process; nil if unknown.
+        /// Identifies the member's current process; nil if unknown.
         package let boot: Boot?
         package let gossip: HostPort?
         package let bus: HostPort?

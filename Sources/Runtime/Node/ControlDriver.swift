@@ -4,7 +4,7 @@ import Model
 import NIOCore
 import Synchronization
 
-/// The rest of the node, as the control plane acts on it.
+/// What the control plane can ask the rest of the node to do.
 package protocol ControlPlaneHost: AnyObject, Sendable {
     var bus: NanomsgBus { get }
     var gossip: GossipSocket { get }
@@ -12,18 +12,18 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     func read(_ read: JournalRead, reply: @escaping @Sendable (JournalChunk?) -> Void)
     /// Reads the ring buffer of a memory topic for a peer.
     func readRing(_ read: RingRead, reply: @escaping @Sendable (RingChunk) -> Void)
-    /// Returns lost records to the log, as received from peers.
+    /// Passes records recovered from peers to the log.
     func restore(_ records: [Record])
     /// Reports to the log the result of asking peers for a damaged range.
     func resolve(_ run: AbsentRun, _ outcome: RepairOutcome)
-    /// Answers the publishers that wait for `replicated`, up to this local sequence number.
+    /// Answers the publishers waiting for `replicated`, up to this local sequence number.
     func reportReplicated(through sequence: UInt64)
     /// Tells every client event loop who joined, left, changed their state, or started or stopped typing.
     func reportPresence(_ events: [PresenceEvent])
     /// Tells every client event loop which nodes are alive, and which of them are unreachable.
     func reportPeers(_ peers: LivingPeers)
-    /// Delivers a message between event loops to a local loop. `peer` is nil if the message could not be sent and
-    /// returns to its sender.
+    /// Delivers a peer message to a local event loop. `peer` is nil if the message could not be sent and is being
+    /// returned to its sender.
     func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?)
     /// Another running process uses this node's id.
     func reportConflict()
@@ -47,7 +47,7 @@ package final class ControlDriver: Sendable {
         var inputs: [ControlPlane.Input] = []
         /// Whether the loop is processing the inbox or is about to.
         var isWakeRequested = false
-        /// Whether a peer is connected that needs this node's records.
+        /// Whether any connected peer needs this node's records.
         var hasLanes = false
         /// Whether the inbox has a sync notification for which the loop was not woken.
         var hasQuietSync = false
@@ -57,10 +57,11 @@ package final class ControlDriver: Sendable {
         /// Limit of `quietBytes`: 1 MiB.
         static let quietByteLimit = 1 << 20
 
-        /// Adds records to the last input if that has records too, so that peers receive them in one frame.
+        /// Appends records to the last queued input if that input also holds records, so that peers receive them in one
+        /// frame.
         mutating func append(sequenced batch: [Sequenced]) {
             guard case .sequenced(var records)? = inputs.last else { return inputs.append(.sequenced(batch)) }
-            // Removes the other reference to the records, so that they grow without a copy.
+            // Drop the other reference to the array, so that appending does not copy it.
             inputs.removeLast()
             records += batch
             inputs.append(.sequenced(records))
@@ -138,7 +139,7 @@ package final class ControlDriver: Sendable {
 
     /// Enqueues sequenced records without waking the loop. Returns whether the caller must call ``wake()``.
     ///
-    /// If no peer is connected, the records wait for the next other input or until 1 MiB is queued.
+    /// If no peer is connected, the records stay in the inbox until another kind of input arrives or 1 MiB is queued.
     ///
     /// - Parameter bytes: approximate size of the batch in memory.
     func enqueue(sequenced batch: [Sequenced], bytes: Int) -> Bool {
@@ -151,8 +152,8 @@ package final class ControlDriver: Sendable {
 
     /// Reports that all records up to a local sequence number are durable.
     ///
-    /// If neither a peer nor a client waits for them, the loop is not woken. It processes the notification with the
-    /// next input or after ``wakeForPendingSync()``.
+    /// If neither a peer nor a client is waiting for the records, the loop is not woken. It processes the notification
+    /// with the next input or after ``wakeForPendingSync()``.
     func synced(through sequence: UInt64, isAwaited: Bool) {
         let mustWake = inbox.withLock { inbox in
             inbox.inputs.append(.synced(through: sequence))

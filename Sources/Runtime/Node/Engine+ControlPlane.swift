@@ -2,7 +2,7 @@ import Clustering
 import Journal
 import Model
 
-/// What the control plane has the rest of the node do.
+/// Carries out the control plane's requests to the rest of the node.
 extension Engine: ControlPlaneHost {
     package func read(_ read: JournalRead, reply: @escaping @Sendable (JournalChunk?) -> Void) {
         log.scan(read) { [logger] result in

@@ -2,11 +2,12 @@ import Broker
 import Clustering
 import Model
 
-/// Forgetting the names of deleted topics: an operator asks for it, or the cluster has many.
+/// Purges the names of deleted topics, on an operator's request or when too many have accumulated.
 extension Engine {
-    /// From how many deleted topics on the cluster forgets their names by itself: about 4 MB of memory.
+    /// The number of deleted topics at which the cluster purges their names automatically. That many names use about 4
+    /// MB of memory.
     private static let deletedNameLimit = 10_000
-    /// How long the order may take to be on this node's disk.
+    /// How long this node may take to sync the purge record.
     private static let purgeLimit: Duration = .seconds(10)
 
     package func forgetDeletedNames(user: String) async -> Result<Int, Refusal> {
@@ -26,8 +27,8 @@ extension Engine {
         return .success(ledger.read { $0.registry.forgottenCount })
     }
 
-    /// Forgets the names where there are many, once all members run and can read the order. An operator need not wait
-    /// for members that are down.
+    /// Purges the names if too many have accumulated, once all members are up and can read the purge record. A purge
+    /// requested by an operator does not wait for members that are down.
     func forgetManyDeletedNames() async {
         let isDue = ledger.read { !$0.registry.isPurged && $0.registry.deletedCount >= Self.deletedNameLimit }
         guard isDue, ledger.trouble == nil else { return }

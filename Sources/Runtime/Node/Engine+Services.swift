@@ -223,7 +223,7 @@ extension Engine: NodeServices {
 }
 
 extension ClusterStatus.Member {
-    /// A member known to membership, with the state of the connection to it.
+    /// A member known to the membership protocol, with the state of the connection to it.
     init(_ member: Member, lane: LaneStatus?, own: NodeID, hasDeparted: Bool) {
         self.init(
             id: member.id, name: member.name, state: "\(hasDeparted ? .left : member.state)",

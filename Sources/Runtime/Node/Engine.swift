@@ -45,7 +45,7 @@ package final class Engine: Sendable {
         self.logger = logger
         self.notify = notify
         lock = try DirectoryLock(directory: settings.directory)
-        // Opening the log can take long. A separate thread keeps the caller free for signals and health checks.
+        // Opening the log can take a long time. A separate thread keeps the caller free for signals and health checks.
         let (storage, run, opened, recovered) = try await NIOThreadPool.singleton.runIfActive {
             try Self.open(settings, logger)
         }
@@ -197,8 +197,8 @@ package final class Engine: Sendable {
 
     func takeInterestID() -> UInt64 { nextInterest.add(1, ordering: .relaxed).oldValue }
 
-    /// Once a second, reports changed subscriber counts to peers, and updates the audit log and the figures of the last
-    /// hour.
+    /// Once a second, reports changed subscriber counts to peers, and updates the audit log and the statistics for the
+    /// last hour.
     private func startReportingCounts() {
         counting.withLock {
             $0 = Task { [weak self] in

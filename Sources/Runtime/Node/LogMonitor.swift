@@ -3,7 +3,7 @@ import Logging
 import Model
 import Synchronization
 
-/// Passes on what the log thread reports: to publishers that wait, to the control plane, and to the operator's log.
+/// Forwards the log thread's notices to waiting publishers, the control plane and the diagnostic log.
 final class LogMonitor: Sendable {
     private let ledger: SharedLedger
     private let loops: ClientLoops
@@ -34,9 +34,9 @@ final class LogMonitor: Sendable {
         case .durable(let sequence, let isAwaited):
             let isReplicationAwaited = loops.reportDurable(through: sequence)
             control?.synced(through: sequence, isAwaited: isAwaited)
-            // A client may publish a message again and now wait for its replication, though nobody waited for it the
-            // first time. The client's loop checks the sync after it starts to wait, and this line checks for waiting
-            // loops after the sync. So one of the two notices the other.
+            // A client may republish a message and wait for replication, although the original publish did not. The
+            // client's loop checks for a sync after it starts waiting, and this line checks for waiting loops after a
+            // sync. So at least one of the two checks sees the other event.
             if isReplicationAwaited { control?.wakeForPendingSync() }
         case .stalled(let error):
             logger.error("the disk cannot be written: publishes are refused", metadata: ["error": "\(error)"])

@@ -18,7 +18,7 @@ enum LogOutput {
     }
 }
 
-/// Writes one JSON object per line: `time`, `level`, `label`, `message`, and one member for each metadata value.
+/// Writes one JSON object per line: `time`, `level`, `label`, `message`, and one field for each metadata value.
 struct JSONLogHandler: LogHandler {
     let label: String
     var logLevel: Logger.Level

@@ -12,7 +12,7 @@ import UnixSignals
 package struct NodeFailure: Error, CustomStringConvertible {
     /// A message for the operator: what is wrong, and how to fix it.
     package let sentence: String
-    /// Whether the cause is a setting, or a file named by one.
+    /// Whether the cause is a setting, or a file that a setting refers to.
     package let isConfiguration: Bool
 
     package init(_ sentence: String, isConfiguration: Bool = false) {
@@ -25,7 +25,7 @@ package struct NodeFailure: Error, CustomStringConvertible {
 
 /// Runs a complete node: connects the engine and the front, and contains no logic of its own.
 package enum Node {
-    /// How long the start waits for another node to answer, and the stop for peers to receive everything.
+    /// How long startup waits for another node to answer, and how long shutdown waits for peers to receive everything.
     static let timeout: Duration = .seconds(3)
 
     /// Runs a node until SIGTERM, SIGINT or a fatal failure.
@@ -151,9 +151,9 @@ package enum Node {
     enum Outcome: Equatable {
         case stopped
         case failed(String)
-        /// An operator removed it. Its data is moved aside, and a new node starts in its place.
+        /// An operator removed the node. Its data is moved aside, and a new node starts in its place.
         case removed
-        /// An operator made it leave, and the other members hold its data.
+        /// An operator made the node leave, and the other members hold its data.
         case left
     }
 
@@ -215,7 +215,7 @@ package enum Node {
             explained(error, configuration), isConfiguration: error is AccessFileError || error is SecurityFailure)
     }
 
-    /// An error at start, with advice for the operator where possible.
+    /// An error at startup, with advice for the operator where possible.
     private static func explained(_ error: any Error, _ configuration: NodeConfiguration) -> String {
         if let error = error as? IOError, error.errnoCode == EADDRINUSE {
             let place = configuration.tlsListen.map { "\(configuration.listen) or \($0)" } ?? "\(configuration.listen)"

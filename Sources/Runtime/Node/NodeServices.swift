@@ -42,28 +42,28 @@ package protocol NodeServices: Sendable {
     /// be sent, the sender gets it back through ``FrontPort/returnUndelivered(_:)``.
     func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int)
 
-    /// Lists who is present in a topic on all nodes. Returns only the number if there are more than `limit`. Includes
+    /// Lists who is present in a topic on all nodes. Returns only the count if there are more than `limit`. Includes
     /// everything announced before this call.
     func presence(
         of topic: TopicName, limit: Int, reply: @escaping @Sendable (Result<PresenceList, Refusal>) -> Void)
 
-    /// Collects figures of this node and the state of the cluster.
+    /// Collects this node's statistics and the state of the cluster.
     func report(reply: @escaping @Sendable (Result<StatusReport, Refusal>) -> Void)
 
     /// The cluster as this node sees it now.
     func clusterStatus() async -> ClusterStatus
 
-    /// Hands over this node's data and leaves the cluster permanently. The node stops after a success.
+    /// Hands over this node's data and leaves the cluster permanently. On success, the node stops.
     func leave(user: String) async -> Result<RemovedMember, Refusal>
 
     /// Permanently removes a member that is dead, away or absent. `member` is its id or name.
     ///
     /// - Parameter isForced: allows the removal without a majority of reachable members. This node may then be on the
-    ///   smaller side of a partition.
+    ///   smaller side of a network partition.
     func forget(_ member: String, isForced: Bool, user: String) async -> Result<RemovedMember, Refusal>
 
-    /// Replaces the names of deleted topics by fingerprints, on every node and also for topics that are deleted later.
-    /// Returns how many names are replaced.
+    /// Replaces the names of deleted topics with fingerprints, on every node and also for topics that are deleted
+    /// later. Returns how many names are replaced.
     func forgetDeletedNames(user: String) async -> Result<Int, Refusal>
 
     /// Publishes an action of a user to `$audit`. Failures are logged.
@@ -93,14 +93,14 @@ package protocol NodeServices: Sendable {
     /// Returns the reason why the node is not ready; nil if it is. A dead peer does not make it unready.
     func unreadiness() async -> String?
 
-    /// The figures of the last hour, oldest first.
+    /// The statistics for the last hour, oldest first.
     var recentFigures: [RecentFigures.Sample] { get }
 
     /// Metrics of everything except the front.
     func metrics() async -> [Metric]
 }
 
-/// Controls a running query. Calls after its end do nothing.
+/// Controls a running query. Calls after the query has ended do nothing.
 package protocol QueryHandle: Sendable {
     /// Requests the next chunk.
     func resume()
@@ -122,7 +122,7 @@ package struct NodeIdentity: Sendable, Equatable {
     }
 }
 
-/// The initial state of a client event loop, from one point in time. Its mailbox then receives all records after
+/// A consistent snapshot from which a client event loop starts. The loop's mailbox then receives all records after
 /// `deliveredThrough`.
 package struct LoopStart {
     package let ledger: any Ledger

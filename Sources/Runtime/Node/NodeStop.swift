@@ -45,9 +45,9 @@ struct NodeStop {
     /// progress of the queue groups, so that the node that takes them over repeats no acknowledged message.
     static func drain(_ front: Front, _ engine: Engine, window: Duration) async {
         let nodes = await engine.clusterStatus().alternativeAddresses
-        // Without another node, disconnect the clients at once.
+        // If there is no other node, disconnect the clients at once.
         await front.drain(within: nodes.isEmpty ? .zero : window, nodes: nodes)
-        // Do not wait longer for clients that ignore the close.
+        // Limit the wait for clients that ignore the close.
         let grace: Duration = nodes.isEmpty ? .seconds(1) : window + ClientConnection.moveLimit
         await wait(atMost: grace) { [front] in await front.clientCount() == 0 }
         await wait(atMost: groupLimit) { [front] in await front.pauseGroups() }

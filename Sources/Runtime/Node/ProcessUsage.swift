@@ -4,7 +4,8 @@ import Synchronization
 
 /// CPU time and memory used by this process.
 package final class ProcessUsage: Sendable {
-    /// Minimum interval of a CPU measurement. Shorter ones are inaccurate, so the last result is returned again.
+    /// Minimum interval of a CPU measurement. Shorter measurements are inaccurate, so calls within this interval return
+    /// the previous result.
     private static let interval: Duration = .milliseconds(500)
 
     private struct Reading {

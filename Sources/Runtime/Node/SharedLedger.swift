@@ -4,9 +4,9 @@ import Journal
 import Model
 import Synchronization
 
-/// Queues for every record that the node sequences: those of the log thread and the control plane.
+/// The queues of the log thread and the control plane, which receive every record that the node sequences.
 package protocol RecordQueues: Sendable {
-    /// Whether the records that wait for the disk are within their limit.
+    /// Whether the write backlog is within its limit.
     var hasRoom: Bool { get }
     /// Adds a batch to all queues. Called while the sequencer's lock is held, so it must not block.
     func enqueue(_ batch: [Sequenced])
@@ -18,15 +18,15 @@ package protocol RecordQueues: Sendable {
 
 /// The sequencer, behind a lock that all event loops share.
 ///
-/// While the lock is held, each sequenced record is added to the mailbox of every event loop and added to `queues`. So
-/// the loops, the log thread and the control plane see the same order. The lock is held for one batch at a time, and
-/// never during disk or network I/O.
+/// While the lock is held, each sequenced record is added to the mailbox of every event loop and to `queues`. So the
+/// loops, the log thread and the control plane see the same order. The lock is held for one batch at a time, and never
+/// during disk or network I/O.
 package final class SharedLedger: Sendable {
     private let state: Mutex<State>
     private let clock: @Sendable () -> WallTime
     private let queues: any RecordQueues
     private let wakes: Mutex<[Int: @Sendable () -> Void]>
-    /// This run of this node.
+    /// This node in its current epoch.
     let origin: Origin
 
     private struct State {
@@ -34,7 +34,7 @@ package final class SharedLedger: Sendable {
         var mailboxes: LoopMailboxes
         /// Why the disk does not accept records at present; nil if it does.
         var trouble: String?
-        /// Whether topics can be deleted nevertheless, which frees space.
+        /// Whether topics can still be deleted despite the disk problem, to free space.
         var takesDeletions = false
         /// Why the node no longer accepts records; nil if it does.
         var closed: String?
@@ -56,10 +56,10 @@ package final class SharedLedger: Sendable {
         wakes.withLock { $0[loop] = wake }
     }
 
-    /// Refuses records while the disk has a problem. nil accepts them again.
+    /// Refuses records while the disk has a problem. Pass nil to accept records again.
     ///
-    /// - Parameter takesDeletions: whether topics can still be deleted and their retention changed. True if the disk is
-    ///   only full.
+    /// - Parameter takesDeletions: whether topics can still be deleted and their retention changed. True if the only
+    ///   problem is a full disk.
     package func setTrouble(_ trouble: String?, takesDeletions: Bool = false) {
         state.withLock {
             $0.trouble = trouble
@@ -67,7 +67,8 @@ package final class SharedLedger: Sendable {
         }
     }
 
-    /// Refuses new records of this node, whatever the state of the disk. nil accepts them again.
+    /// Refuses new records that originate on this node, whatever the state of the disk. Pass nil to accept records
+    /// again.
     package func setClosed(_ reason: String?) { state.withLock { $0.closed = reason } }
 
     /// Runs `body` with the sequencer and distributes the records that it sequences.
@@ -148,7 +149,7 @@ package final class SharedLedger: Sendable {
     }
 }
 
-/// The ledger as one event loop uses it.
+/// One event loop's interface to the ledger.
 package final class LoopLedger: Ledger, Sendable {
     private let shared: SharedLedger
     private let loop: Int
@@ -165,7 +166,8 @@ package final class LoopLedger: Ledger, Sendable {
     package func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
         if let trouble = shared.trouble { return drafts.map { _ in .failure(.unavailable(trouble)) } }
         let now = shared.now
-        // If nobody waits for the disk, wake the log thread after the deliveries. On a busy core it would delay them.
+        // If no publisher is waiting for a sync, wake the log thread after the deliveries. On a busy core, that thread
+        // would delay them.
         let isSyncDeferred = !drafts.contains { $0.isAwaited }
         if isSyncDeferred { mustWakeLog.store(true, ordering: .relaxed) }
         return shared.sequence(from: loop, defersWakeup: isSyncDeferred) { sequencer, batch in
@@ -239,7 +241,7 @@ extension Refusal {
     }
 }
 
-/// The ledger as the control plane uses it.
+/// The control plane's interface to the ledger.
 package final class PeerLedger: ReplicaLedger, Sendable {
     private let shared: SharedLedger
     private let skipped: @Sendable (AbsentRun) -> Void
@@ -288,7 +290,7 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     }
 
     package func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
-        // Matching can take long, so use a copy of the registry instead of holding the lock.
+        // Matching can be slow, so use a copy of the registry instead of holding the lock.
         let (registry, filters) = (registry, FilterTree(filters))
         let topics = registry.liveTopics.filter { $0.durability == .memory && filters.hasMatch(for: $0.name) }
         guard !topics.isEmpty else { return [] }

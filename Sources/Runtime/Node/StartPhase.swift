@@ -4,7 +4,7 @@ import Synchronization
 
 /// Lets a signal end the process at once while the node is still reading its data directory.
 ///
-/// Reading can take long. Ending the process then is as safe as a crash: nothing is lost.
+/// Reading can take a long time. Ending the process then is as safe as a crash: nothing is lost.
 final class StartPhase: Sendable {
     private let isStarting = Atomic<Bool>(false)
     private let isRequested = Atomic<Bool>(false)

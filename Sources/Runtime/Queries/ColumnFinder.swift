@@ -4,8 +4,8 @@ import Model
 /// Finds the columns that a statement uses, and adds them to its topics.
 ///
 /// SQLite must know a topic's columns before it parses a statement, but only SQLite knows which names the statement
-/// defines itself. So the topics first get the fields of recent messages. If SQLite reports a missing column, this type
-/// searches all messages for it, and refuses the query if no message has it.
+/// defines itself. So each topic starts with the fields of its recent messages as columns. If SQLite reports a missing
+/// column, this type searches all messages for it, and refuses the query if no message has it.
 struct ColumnFinder {
     /// The maximum number of fields in an error message, and the maximum length of a name that is compared with others.
     private static let listed = 12
@@ -57,9 +57,9 @@ struct ColumnFinder {
         Set(reference.tables.compactMap { places[$0] }).sorted()
     }
 
-    /// Adds a column to the topics that have the field. Returns false if it was not found.
+    /// Adds a column to the topics that have the field. Returns false if the field was not found.
     ///
-    /// - Parameter isMissing: whether SQLite has reported the name as missing, so that it must be a field.
+    /// - Parameter isMissing: whether SQLite has reported the name as missing, in which case it must be a field.
     private mutating func add(_ reference: SQLStatement.Reference, isMissing: Bool) throws(QueryStop) -> Bool {
         let owners = owners(of: reference)
         var possible: [(owner: Int, column: TopicColumn, name: String)] = []
@@ -86,7 +86,7 @@ struct ColumnFinder {
             return count + possible.count == owners.count
         }
         if count > 0 { return true }
-        // It may be a field, or a column that the statement defines. Only SQLite can tell.
+        // The name may be a field, or a column that the statement defines. Only SQLite can tell.
         guard let first = possible.first, isMissing || !reference.mayBeOther else { return false }
         try add(first.column, first.name, to: first.owner)
         return true
@@ -110,7 +110,7 @@ struct ColumnFinder {
         guard let wanted = missing.first(where: { name == $0.path || name.hasSuffix("." + $0.path) }) else {
             throw .refusal(.queryWrong("no such column: \(name)"))
         }
-        // Search for all names that can only be fields at the same time.
+        // In the same scan, search for all other names that must be fields.
         let names = missing.filter { $0 == wanted || !$0.mayBeOther }
         missing.removeAll { names.contains($0) }
         for owner in Set(names.flatMap { owners(of: $0) }).sorted() {

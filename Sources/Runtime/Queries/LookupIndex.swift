@@ -4,7 +4,7 @@ import JSON
 /// the other table.
 struct LookupIndex {
     private var rows: [MessageRow] = []
-    /// The first row of each hash, and for each row the next one with the same hash; −1 for none.
+    /// The first row of each hash, and for each row the next row with the same hash; −1 for none.
     private var firsts: [Int: Int32] = [:]
     private var nexts: [Int32] = []
 

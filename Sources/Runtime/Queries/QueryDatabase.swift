@@ -50,7 +50,8 @@ final class QueryDatabase {
     }
 
     /// SQLite's in-memory file system. Temporary tables and sort data are stored in it as files, because SQLite sorts
-    /// files in blocks of 1 MiB (vdbesort.c). It sorts other memory in one step, during which it cannot be interrupted.
+    /// files in blocks of 1 MiB (vdbesort.c). Data that is not in a file is sorted in a single step that cannot be
+    /// interrupted.
     private static let fileSystem = "memdb"
 
     /// The authorizer: allows statements to read the query's topics and JSON, and to call known functions.
@@ -279,7 +280,7 @@ final class QueryCursor {
     }
 
     private func bind(_ text: [UInt8], _ place: CInt) {
-        // One extra byte, so that an empty text has an address, too.
+        // Add one byte, so that even an empty string has a non-nil base address.
         _ = (text + [0]).withUnsafeBytes { buffer in
             buffer.withMemoryRebound(to: CChar.self) {
                 roost_sqlite_bind_text(statement, place, $0.baseAddress, CInt(text.count))

@@ -6,8 +6,8 @@ import Glibc
 /// SQLite cannot be interrupted while it computes one function, so queries can only use functions whose time is linear
 /// in the size of their arguments. SQLite's `instr`, `replace`, `trim`, `like` and `glob` take time proportional to the
 /// product of two lengths: hours for texts of a megabyte. They are replaced by functions with the same results that can
-/// be interrupted. `json_patch` is as slow, and `json_set` and `json_insert` overflow the stack for long paths, so they
-/// are not available. Functions of newer SQLite versions are not available until they have been measured.
+/// be interrupted. `json_patch` is equally slow, and `json_set` and `json_insert` overflow the stack for long paths, so
+/// they are not available. Functions of newer SQLite versions are not available until they have been measured.
 enum QueryFunctions {
     static let known: Set<String> = [
         // Core (sqlite.org/lang_corefunc.html)
@@ -56,7 +56,7 @@ enum QueryFunctions {
         return UnsafeBufferPointer(start: text, count: Int(sqlite3_value_bytes(value)))
     }
 
-    /// Counts work on texts. Returns false, and ends the function with an error, if the query must stop.
+    /// Accounts for string processing work. Returns false, and ends the function with an error, if the query must stop.
     private static func mayContinue(_ context: OpaquePointer?, _ work: Int) -> Bool {
         Unmanaged<QueryDatabase>.fromOpaque(sqlite3_user_data(context)!)._withUnsafeGuaranteedRef { database in
             do throws(QueryStop) {
@@ -92,7 +92,7 @@ enum QueryFunctions {
         sqlite3_result_int64(context, Int64(found + 1))
     }
 
-    /// The index of the first character of `part`, counted from 1; 0 if it does not occur.
+    /// The character index at which `part` first occurs, counted from 1; 0 if it does not occur.
     private static func place(of part: UnsafeBufferPointer<UInt8>, in whole: UnsafeBufferPointer<UInt8>) -> Int {
         guard let first = part.first else { return 1 }
         // A part that begins in the middle of a character is only found at the start.
@@ -124,7 +124,7 @@ enum QueryFunctions {
     }
 
     private static func setResult(_ text: some Collection<UInt8>, to context: OpaquePointer?) {
-        // One extra byte, so that an empty text has an address, too.
+        // Add one byte, so that even an empty string has a non-nil base address.
         (Array(text) + [0]).withUnsafeBytes { buffer in
             roost_sqlite_result_text(context, buffer.baseAddress!.assumingMemoryBound(to: CChar.self), CInt(text.count))
         }
@@ -184,7 +184,7 @@ enum QueryFunctions {
     }
 }
 
-/// A growing text in memory that SQLite allocates.
+/// A growable text buffer, allocated by SQLite.
 private struct GrowingText {
     private var bytes: UnsafeMutablePointer<UInt8>
     private var count = 0
@@ -230,7 +230,7 @@ private struct GrowingText {
 /// A pattern of `LIKE` or `GLOB`.
 struct TextPattern {
     enum Style {
-        /// `%` and `_`; the letters A to Z in either case.
+        /// The wildcards are `%` and `_`. The letters A to Z match case-insensitively.
         case like
         /// `*`, `?` and `[…]`.
         case glob
@@ -256,7 +256,7 @@ struct TextPattern {
         self.escape = escape
     }
 
-    /// Decodes a character like SQLite does, and moves behind it. Returns nil at the end or at a zero byte.
+    /// Decodes a character like SQLite does, and advances past it. Returns nil at the end or at a zero byte.
     static func character(_ text: UnsafeBufferPointer<UInt8>, _ position: inout Int) -> UInt32? {
         guard position < text.count, text[position] != 0 else { return nil }
         let first = text[position]
@@ -353,8 +353,8 @@ struct TextPattern {
         (0x41...0x5A).contains(character) ? character | 0x20 : character
     }
 
-    /// Parses a set up to its `]`, with ranges such as `a-z`, and negated after `^`. A set without an end matches
-    /// nothing.
+    /// Parses a set up to its `]`, with ranges such as `a-z`, and negated after `^`. A set without a closing `]`
+    /// matches nothing.
     private func isInSet(_ character: UInt32, _ place: inout Int) -> Bool {
         var next = Self.character(pattern, &place)
         let isInverted = next == 0x5E

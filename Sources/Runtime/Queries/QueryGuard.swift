@@ -4,7 +4,7 @@ import Synchronization
 
 /// Why a query stops early.
 enum QueryStop: Error, Sendable {
-    /// The client has cancelled it or disconnected.
+    /// The client has cancelled the query or disconnected.
     case cancelled
     case limit(QueryLimit)
     case refusal(Refusal)

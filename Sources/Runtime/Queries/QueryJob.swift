@@ -4,12 +4,12 @@ import Model
 import NIOCore
 import Synchronization
 
-/// Runs one query in slices.
+/// Runs one query in time slices.
 ///
-/// Each slice runs on one of the service's threads, and never two at the same time. Other threads can only schedule a
-/// slice. The properties that are not in `control` are used only by the slices.
+/// Slices run one at a time on the service's threads. Other threads can only schedule a slice. The properties that are
+/// not in `control` are used only by the slices.
 ///
-/// Backpressure: a client has a credit of one chunk. The query pauses until the client has read it.
+/// Backpressure: a client has a credit of one chunk. The query pauses until the client has read that chunk.
 final class QueryJob: QueryHandle, @unchecked Sendable {
     /// Rows are sent after this delay even if the chunk is not full: 200 ms.
     private static let flushDelay: Duration = .milliseconds(200)
@@ -116,7 +116,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         schedule()
     }
 
-    /// Schedules a slice. If one is running, another one follows.
+    /// Schedules the query's next time slice, to run after the current one.
     private func schedule() {
         let mustSubmit = control.withLock { control in
             guard !control.isOver else { return false }

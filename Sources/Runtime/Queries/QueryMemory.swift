@@ -2,7 +2,7 @@ import CSQLite
 import Glibc
 import Synchronization
 
-/// A memory limit that several queries share: those of one user, or all of the node.
+/// A memory limit shared by one user's queries, or by all queries on the node.
 final class MemoryBudget: Sendable {
     private let limit: Int
     private let parent: MemoryBudget?
@@ -78,7 +78,7 @@ final class QueryMemory {
 
     // MARK: SQLite's allocations
 
-    /// Counts SQLite's allocations on this thread for the query, until ``leave()``.
+    /// Charges SQLite's allocations on this thread to the query, until ``leave()``.
     func enter() { pthread_setspecific(Self.key, Unmanaged.passUnretained(self).toOpaque()) }
 
     static func leave() { pthread_setspecific(key, nil) }

@@ -92,7 +92,7 @@ final class QueryPlan {
         }
     }
 
-    /// The maximum number of attempts to prepare the statement. Each one can add columns.
+    /// The maximum number of attempts to prepare the statement. Each attempt can add columns.
     private static let attempts = 64
 
     /// Creates a database for the statement. If SQLite reports a missing column, finds it in the topics and tries
@@ -192,7 +192,7 @@ extension QueryPlan {
     /// Parses a `_timestamp`.
     private static func time(_ text: String) -> WallTime { Timestamp.time(text) ?? WallTime(milliseconds: 0) }
 
-    /// Ends a pass of a live query, and stores the position that it has reached.
+    /// Ends a pass of a live query, and records how far the query has read.
     func finishPass() throws(QueryStop) {
         cursor.reset()
         for table in tables {

@@ -10,8 +10,8 @@ package struct QuerySettings: Sendable {
     /// The maximum number of active queries on the node, including those that wait for their client or for messages.
     /// Default 64.
     package var queries = 64
-    /// The maximum number of active queries per user, or per address for clients without a user: a quarter of all, but
-    /// at least as many as one connection can run.
+    /// The maximum number of active queries per user, or per address for clients without a user: a quarter of the
+    /// node's limit, but at least as many as one connection can run.
     var queriesPerUser: Int { max(4, queries / 4) }
     /// The number of queries that run at the same time. The others wait for their turn. Default 2.
     package var turns = 2
@@ -22,8 +22,8 @@ package struct QuerySettings: Sendable {
     package var memoryPerUser = 128 << 20
     /// The maximum memory of one query. Default 64 MiB.
     package var memoryPerQuery = 64 << 20
-    /// The maximum size of a value, and of a row while SQLite processes it. It fits the largest message that can be
-    /// configured and the other columns. Default 2 MiB.
+    /// The maximum size of a value, and of a row while SQLite processes it. This is enough for the largest configurable
+    /// message plus the other columns. Default 2 MiB.
     ///
     /// SQLite cannot be interrupted while it processes one value, so this also limits the time to stop a query.
     package var valueBytes = 2 << 20
@@ -31,7 +31,7 @@ package struct QuerySettings: Sendable {
     package var rowBytes = 8 << 20
     /// How often a live query checks for new messages, and the minimum time between two responses. Default 100 ms.
     package var liveInterval: Duration = .milliseconds(100)
-    /// How long a node that shuts down waits for its queries to stop. Default 2 s.
+    /// How long a node waits for its queries to stop during shutdown. Default 2 s.
     package var stopTimeout: Duration = .seconds(2)
 
     package init() {}

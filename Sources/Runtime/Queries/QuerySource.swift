@@ -12,7 +12,7 @@ package struct QuerySource: Sendable {
     /// How often a thread that waits for the log checks whether the query must stop: every 50 ms.
     private static let timeout = 0.05
 
-    /// Finds the positions of messages. Throws if the log is closed.
+    /// Finds the locations of messages on disk. Throws if the log is closed.
     func survey(_ read: SurveyRead, _ guardian: QueryGuard) throws(QueryStop) -> SurveyPage {
         let box = AnswerBox<SurveyPage?>()
         log.survey(read) { box.put($0) }
@@ -46,7 +46,7 @@ package struct QuerySource: Sendable {
     }
 }
 
-/// Passes one answer from another thread to a waiting one.
+/// Passes a single result to a thread that is waiting for it.
 private final class AnswerBox<Answer: Sendable>: @unchecked Sendable {
     // Written before the signal, read after it.
     private var answer: Answer?

@@ -3,8 +3,7 @@ import Dispatch
 import Model
 import Synchronization
 
-/// A thread pool for queries. It starts as many threads as are busy at the same time, so that no query waits for
-/// another one.
+/// A thread pool for queries. It starts threads on demand, so that one query does not block another.
 final class QueryThreads: Sendable {
     /// The maximum number of threads; the same as the default limit of queries. Further work waits for a free thread.
     private static let limit = 64
@@ -121,7 +120,7 @@ final class QueryTurns: Sendable {
         }
     }
 
-    /// Ends the turn of a query and waits for the next one, if others are waiting and the time is over.
+    /// Gives up the query's turn and waits for a new turn, if its time is up and other queries are waiting.
     func yield(_ query: ObjectIdentifier, of share: QueryShare) {
         let isOver = state.withLock { state in
             guard let start = state.turns[query] else { return true }
@@ -139,7 +138,7 @@ final class QueryTurns: Sendable {
                 guard let late = state.turns.first(where: { now - $0.value >= Self.timeout }) else { return }
                 state.turns[late.key] = nil
             }
-            // The user whose last turn was longest ago is next.
+            // The least recently served user goes next.
             let next = state.waiting.indices.min { left, right in
                 state.waiting[left].share.lastTurn.load(ordering: .relaxed)
                     < state.waiting[right].share.lastTurn.load(ordering: .relaxed)
@@ -163,7 +162,7 @@ package enum QueryOwner: Hashable, Sendable {
 /// The shared state of all queries of one owner.
 final class QueryShare: Sendable {
     let memory: MemoryBudget
-    /// The number of the last turn that was assigned to one of them.
+    /// The number of the last turn that was assigned to any of the owner's queries.
     let lastTurn = Atomic<UInt64>(0)
     private let open = Atomic<Int>(0)
 

@@ -14,7 +14,7 @@ struct MessageRow {
     let user: [UInt8]
 }
 
-/// What a column contains of a message.
+/// The part of a message that a column contains.
 enum TopicColumn: Equatable {
     case key, value, offset, partition, timestamp, user, event, keySize, valueSize
     /// A field of the message: the first of these paths that exists.
@@ -125,7 +125,7 @@ extension MessageRow {
         }
     }
 
-    /// The key: a text, or a JSON object or array if it contains one.
+    /// The key as JSON if it is a valid JSON object or array; otherwise as text.
     private var keyValue: ColumnValue {
         guard let key else { return .null }
         if let first = key.first, first == UInt8(ascii: "{") || first == UInt8(ascii: "["),
@@ -176,7 +176,7 @@ struct ColumnKinds: OptionSet {
         }
     }
 
-    /// Restores the type of a value that SQLite has sorted, if the column's kinds allow only one.
+    /// Restores the type of a value that SQLite has sorted, if the column's kinds allow only one type.
     func restored(_ value: QueryValue) -> QueryValue {
         switch value {
         case .integer(let integer) where (integer == 0 || integer == 1) && contains(.bools) && !contains(.bits):
@@ -190,7 +190,7 @@ struct ColumnKinds: OptionSet {
 }
 
 extension Partition {
-    /// The first 31 bits of the 64-bit FNV-1a hash of its name (draft-eastlake-fnv).
+    /// The first 31 bits of the 64-bit FNV-1a hash of the partition's name (draft-eastlake-fnv).
     var number: Int64 {
         var hash: UInt64 = 0xCBF2_9CE4_8422_2325
         for byte in description.utf8 { hash = (hash ^ UInt64(byte)) &* 0x0000_0100_0000_01B3 }

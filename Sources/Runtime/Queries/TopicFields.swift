@@ -17,7 +17,7 @@ struct TopicFields {
         case nothing
     }
 
-    /// Whether there are messages that were not searched, so that any name may exist.
+    /// Whether some messages were not searched. If so, any field name may exist.
     var isCutOff = false
 
     private static let text = try? JSONView(parsing: Array("0".utf8))

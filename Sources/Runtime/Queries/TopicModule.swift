@@ -5,8 +5,8 @@ import Model
 
 /// The SQLite module for virtual tables (sqlite.org/vtab.html). Each table is a topic.
 ///
-/// A query plan is a number. Its lowest bits say which arguments SQLite passes, in the order of the flags. The bits
-/// from 8 on are the column to look up.
+/// A query plan is a number. Its lowest bits say which arguments SQLite passes, in the order of the flags. Bits 8 and
+/// above hold the column to look up.
 enum TopicModule {
     static let name = "topic"
     private static let looksUp: CInt = 1
@@ -106,7 +106,7 @@ enum TopicModule {
 
     // MARK: Plans
 
-    /// Chooses a plan: look up a column that a join compares, or scan a time range. Rows come in the order of time.
+    /// Chooses a plan: look up a column that a join compares, or scan a time range. Rows come in time order.
     private static func plan(
         _ table: UnsafeMutablePointer<sqlite3_vtab>, _ info: UnsafeMutablePointer<sqlite3_index_info>
     ) -> CInt {
@@ -188,7 +188,7 @@ enum TopicModule {
         }
     }
 
-    /// Parses a time in exactly the format of `_timestamp`: only such texts sort like times.
+    /// Parses a time in exactly the format of `_timestamp`: only strings in that format sort chronologically.
     private static func time(_ value: OpaquePointer?) -> WallTime? {
         guard case .text(let bytes) = Self.value(value) else { return nil }
         let text = String(decoding: bytes, as: UTF8.self)

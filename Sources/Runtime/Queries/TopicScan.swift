@@ -57,8 +57,8 @@ struct TopicScan {
                 continue
             case .gone: break
             }
-            // The segment was deleted or compacted meanwhile. Ask the log again for the message's position; if it is
-            // still missing, skip it.
+            // The segment was deleted or compacted meanwhile. Ask the log again for the message's location; if the
+            // message is still missing, skip it.
             if missed == place.sequence {
                 index += 1
             } else {
@@ -79,7 +79,7 @@ struct TopicScan {
         size = min(size * 4, Self.largestPage)
     }
 
-    /// The result of reading one position.
+    /// The result of reading the message at one location.
     private enum Found {
         case row(MessageRow)
         /// A deleted table row, or a row that the user may not read.

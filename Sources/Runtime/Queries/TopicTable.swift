@@ -25,7 +25,8 @@ final class TopicTable {
     private var known: [Int: TopicFields] = [:]
     /// Whether the messages that are read count against the query's limits.
     private(set) var countsMessages = true
-    /// The query sees only messages after `base` that were sequenced by `through`. Both stay the same during a pass.
+    /// The query sees only messages after `base` and up to the local sequence `through`. Both stay the same during a
+    /// pass.
     var base = Cursor()
     var through: UInt64
     /// The position up to which a live query has read.
@@ -112,7 +113,7 @@ final class TopicTable {
         return try !survey(reached, limit: 1).places.isEmpty
     }
 
-    /// The cursor after the last message that was sequenced by `through`.
+    /// The cursor after the last message up to the local sequence `through`.
     func end() throws(QueryStop) -> Cursor {
         var cursor = reached
         while true {
@@ -216,7 +217,7 @@ final class TopicTable {
         return try fields(ofNewest: Self.sample).find(name)
     }
 
-    /// Searches all messages for fields with these names, oldest first, and remembers all fields on the way.
+    /// Searches all messages for fields with these names, oldest first, and remembers every field that it encounters.
     ///
     /// - Parameter mustStop: called regularly; true ends the search.
     func searchAllMessages(for names: [String], mustStop: () -> Bool) throws(QueryStop) {
@@ -244,8 +245,8 @@ final class TopicTable {
 
     // MARK: Lookups
 
-    /// The lookup index of a column. It is built at the second lookup; the first one returns nil, and the caller scans
-    /// the topic.
+    /// The lookup index of a column. It is built at the second lookup; the first lookup returns nil, and the caller
+    /// scans the topic.
     func index(over column: Int) throws(QueryStop) -> LookupIndex? {
         if let index = indexes[column] { return index }
         lookups[column, default: 0] += 1

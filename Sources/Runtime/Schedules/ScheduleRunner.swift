@@ -10,7 +10,7 @@ import Synchronization
 final class ScheduleRunner: Sendable {
     /// The topic for the results, which are events of type `schedule_executed`.
     static let topic = ScheduleReport.topic
-    /// The publisher of the messages of schedules and of their results.
+    /// The publisher name for scheduled messages and their results.
     static let publisher = "$schedule"
 
     private let engine: Engine
@@ -34,7 +34,7 @@ final class ScheduleRunner: Sendable {
         }
     }
 
-    /// Starts no more runs. Runs in progress continue.
+    /// Stops starting scheduled runs. Runs in progress continue.
     func stop() { loop.withLock { $0?.cancel() } }
 
     /// Starts the runs that are due.
@@ -63,8 +63,8 @@ final class ScheduleRunner: Sendable {
 
     private func fire(_ firing: Scheduler.Firing) async {
         var outcome = await attempt(firing)
-        // Retry temporary failures for as long as another node would catch up on this run. The message has an id, so it
-        // is published only once.
+        // Retry temporary failures until the catch-up window for missed runs ends. The message has an id, so it is
+        // published only once.
         while outcome.refusal?.isTemporary == true, firing.schedule.action.isMadeUpFor,
             engine.settings.clock().wall < firing.due + Scheduler.makeUp
         {
@@ -150,7 +150,7 @@ final class ScheduleRunner: Sendable {
                 name: topic, retention: Retention(messages: 100_000, seconds: 7 * 86_400),
                 permission: PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read]))
             let reply = await port.perform(.createTopic(create), as: system)
-            // Another firing may have created it at the same time.
+            // Another firing may have created the topic at the same time.
             if case .refused(let refusal) = reply, refusal != .topicExists(topic) { return report(refusal) }
         }
         let publish = Command.Publish(

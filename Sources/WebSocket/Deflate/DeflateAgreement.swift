@@ -54,17 +54,17 @@ package struct DeflateAgreement: Equatable, Sendable {
     }
 }
 
-/// The window of a compressed message: how far back it may refer. There are only two sizes, so that receivers can share
-/// compressed messages.
+/// The compression window: the maximum distance of a back-reference. There are only two sizes, so that receivers can
+/// share compressed messages.
 package enum DeflateWindow: UInt8, Sendable, CaseIterable {
     /// 4 KiB, for every client that accepts it. Most chat messages are shorter, and a larger window makes compression
     /// slower.
     case standard = 12
     /// 512 bytes, for clients with a smaller window. zlib does not support the minimum of 256 bytes (8 bits). But with
-    /// 9 bits it refers back at most 250 bytes (`MAX_DIST` in its deflate.h), which is within 8 bits.
+    /// 9 bits its back-references reach at most 250 bytes (`MAX_DIST` in deflate.h), which fits an 8-bit window.
     case narrow = 9
 
-    /// Selects the largest window that is supported by a client with a window of `bits`.
+    /// Selects the largest window that fits within the client's window of `bits` bits.
     init(within bits: Int) {
         self = bits >= Int(Self.standard.rawValue) ? .standard : .narrow
     }

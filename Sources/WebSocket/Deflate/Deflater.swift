@@ -2,7 +2,7 @@ import CZlib
 
 /// Compresses messages independently of each other, so that receivers can share the result (RFC 7692 §7.2.1).
 ///
-/// Needs about 40 KiB of memory after the first message. A node has one for each event loop and window.
+/// Needs about 40 KiB of memory after the first message. A node has one deflater for each event loop and window.
 package struct Deflater: ~Copyable {
     /// zlib's compression level, 1 to 9. For JSON messages of 250 to 2,000 bytes, level 4 is as fast as level 1, and
     /// its output is at most 1 % larger than that of level 6. For longer messages, levels from 5 up take up to twice as
@@ -15,7 +15,7 @@ package struct Deflater: ~Copyable {
     private let window: DeflateWindow
     private var stream: UnsafeMutablePointer<z_stream>?
 
-    /// - Parameter window: how far back a message may refer.
+    /// - Parameter window: the maximum distance of a back-reference.
     package init(window: DeflateWindow) {
         self.window = window
     }
@@ -26,8 +26,8 @@ package struct Deflater: ~Copyable {
         stream.deallocate()
     }
 
-    /// Compresses a message into the payload of its frame. The result may be larger than the message. Then send the
-    /// message uncompressed.
+    /// Compresses a message into the payload of its frame. If the result is larger than the message, send the message
+    /// uncompressed.
     package mutating func compress(_ message: [UInt8]) -> [UInt8] {
         let stream = openStream()
         let room = Int(deflateBound(stream, UInt(message.count))) + Self.flushRoom
@@ -48,7 +48,8 @@ package struct Deflater: ~Copyable {
         }
     }
 
-    /// The most bytes that a flush adds to zlib's bound: an empty stored block, and padding to the next byte.
+    /// The maximum number of bytes that a flush adds to zlib's bound: an empty stored block, and padding to the next
+    /// byte.
     private static let flushRoom = 16
 
     private mutating func openStream() -> UnsafeMutablePointer<z_stream> {

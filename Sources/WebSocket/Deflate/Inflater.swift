@@ -26,7 +26,7 @@ final class Inflater {
         stream.initialize(to: z_stream())
         input = .allocate(capacity: Self.inputRoom)
         output = .allocate(capacity: Self.outputRoom)
-        // The window of a client is 32 KiB unless it was told to use a smaller one.
+        // A client uses a 32 KiB window unless the server asked for a smaller one.
         let code = roost_inflate_init(stream, -15)
         precondition(code == Z_OK, "out of memory")
     }
@@ -52,7 +52,7 @@ final class Inflater {
     }
 
     /// Decompresses the next bytes.
-    /// - Parameter limit: the most bytes to return, at least 1.
+    /// - Parameter limit: the maximum number of bytes to return, at least 1.
     /// - Returns: the decompressed bytes, valid until the next call. Empty if more input is needed.
     func decompress(atMost limit: Int) throws(ProtocolViolation) -> UnsafeRawBufferPointer {
         while true {
@@ -89,7 +89,8 @@ final class Inflater {
 
     /// Whether the message ends at the end of a block, so that no data is missing.
     var isComplete: Bool {
-        // zlib sets 128 between two blocks. The lowest bits count the unused bits of the last byte.
+        // zlib sets bit 7 (128) of `data_type` at a block boundary. The lowest bits count the unused bits of the last
+        // byte.
         inputCount == 0 || isAtEnd || stream.pointee.data_type & 0xBF == 128
     }
 }

@@ -30,7 +30,7 @@ package struct CloseCode: RawRepresentable, Hashable, Sendable, CustomStringConv
     package static let mandatoryExtension = CloseCode(rawValue: 1010)
     /// 1011: an unexpected error in the server.
     package static let internalError = CloseCode(rawValue: 1011)
-    /// 1012: the service restarts. Reconnect after a delay.
+    /// 1012: the service is restarting. Reconnect after a delay.
     package static let serviceRestart = CloseCode(rawValue: 1012)
     /// 1013: the service is overloaded. Try again later.
     package static let tryAgainLater = CloseCode(rawValue: 1013)

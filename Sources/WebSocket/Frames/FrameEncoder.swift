@@ -1,6 +1,6 @@
 /// Encodes frames: unmasked for servers, and masked for clients.
 package enum FrameEncoder {
-    /// The maximum length of a header: 2 bytes, 8 of extended length and 4 of mask.
+    /// The maximum length of a header: 2 bytes, plus 8 for the extended length and 4 for the masking key.
     package static let longestHeader = FrameHeader.longest
     /// The maximum payload of a control frame (RFC 6455 §5.5).
     package static let controlLimit = 125
@@ -35,7 +35,7 @@ package enum FrameEncoder {
         frame(.pong, payload[...], mask: mask, into: &bytes)
     }
 
-    /// Appends a close frame. The reason is cut to 123 bytes, at the end of a character.
+    /// Appends a close frame. The reason is truncated to 123 bytes at a character boundary.
     /// - Parameter code: a code that is allowed in close frames. If `nil`, the frame has no payload and no reason.
     package static func close(
         _ code: CloseCode?, reason: String = "", mask: MaskingKey? = nil, into bytes: inout [UInt8]

@@ -1,6 +1,6 @@
 /// The header of a frame (RFC 6455 §5.2).
 package struct FrameHeader {
-    /// The maximum length: 2 bytes, 8 of extended length and 4 of mask.
+    /// The maximum length: 2 bytes, plus 8 for the extended length and 4 for the masking key.
     static let longest = 14
 
     package let opcode: Opcode
@@ -19,8 +19,8 @@ package struct FrameHeader {
     static let compressionBit: UInt8 = 0x40
 
     /// Parses a header. Errors in the first two bytes are reported before the rest has arrived.
-    /// - Parameter allowedBits: the reserved bits that the agreed extensions use.
-    /// - Returns: `nil` if bytes are missing.
+    /// - Parameter allowedBits: the reserved bits that the negotiated extensions use.
+    /// - Returns: `nil` if more bytes are needed.
     @inline(__always)
     package static func parse(
         _ bytes: UnsafeRawBufferPointer, for role: Role, allowedBits: UInt8
@@ -51,7 +51,7 @@ package struct FrameHeader {
             mask: MaskingKey(word: UInt32(littleEndian: mask)), payloadCount: payloadCount, count: count)
     }
 
-    /// Returns the length of the payload and the end of the length field, or `nil` if bytes are missing.
+    /// Returns the length of the payload and the end of the length field, or `nil` if more bytes are needed.
     @inline(__always)
     private static func length(
         _ bytes: UnsafeRawBufferPointer, short: UInt8

@@ -3,7 +3,7 @@ package struct MaskingKey: Equatable, Sendable {
     /// The key. Its first byte in the frame is in the lowest bits.
     private let word: UInt32
 
-    /// - Parameter bytes: the bytes in the order of the frame. A client chooses random bytes for each frame.
+    /// - Parameter bytes: the bytes in wire order. A client chooses random bytes for each frame.
     package init(_ bytes: (UInt8, UInt8, UInt8, UInt8)) {
         word = UInt32(bytes.0) | UInt32(bytes.1) << 8 | UInt32(bytes.2) << 16 | UInt32(bytes.3) << 24
     }
@@ -13,7 +13,7 @@ package struct MaskingKey: Equatable, Sendable {
         self.word = word
     }
 
-    /// The bytes in the order of the frame.
+    /// The bytes in wire order.
     package var bytes: [UInt8] { (0..<4).map { UInt8(truncatingIfNeeded: word >> ($0 * 8)) } }
 
     /// The key of an unmasked frame.

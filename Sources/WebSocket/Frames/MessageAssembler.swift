@@ -1,9 +1,9 @@
 /// Assembles messages from the bytes of a WebSocket connection, in one pass. Rejects violations of RFC 6455.
 ///
 /// The result does not depend on how the stream is split into reads. Memory is bounded: at most one incomplete message
-/// of `messageLimit` bytes plus a quarter, one control payload and one header. It grows with the bytes that arrive, not
-/// with the length in a header. An incomplete compressed message (RFC 7692) needs about 48 KiB more. The message limit
-/// is for decompressed bytes, and nothing is decompressed beyond it.
+/// of `messageLimit` bytes plus a quarter, one control payload and one header. Buffers grow with the bytes that arrive,
+/// not with the length declared in a header. An incomplete compressed message (RFC 7692) needs about 48 KiB more. The
+/// message limit applies to decompressed bytes, and nothing is decompressed beyond it.
 package struct MessageAssembler: ~Copyable {
     /// The default size limit of a message: 1 MiB.
     package static let defaultMessageLimit = 1 << 20
@@ -11,7 +11,7 @@ package struct MessageAssembler: ~Copyable {
     private let role: Role
     /// The size limit of a message, including all its fragments. A change takes effect with the next frame.
     package var messageLimit: Int
-    /// The reserved bits that the agreed extension uses: ``FrameHeader/compressionBit`` in the first frame of a
+    /// The reserved bits that the negotiated extension uses: ``FrameHeader/compressionBit`` in the first frame of a
     /// message.
     private let allowedBits: UInt8
 
@@ -25,7 +25,7 @@ package struct MessageAssembler: ~Copyable {
     private var control: [UInt8] = []
     /// Whether a close frame or a violation has ended the stream.
     private var isFinished = false
-    /// The decompressed bytes of all messages in the current read.
+    /// The number of bytes decompressed in the current read, across all messages.
     private var inflatedCount = 0
 
     /// - Parameters:
@@ -42,7 +42,7 @@ package struct MessageAssembler: ~Copyable {
     /// The memory used by incomplete frames and messages, without the inflater.
     package var bufferedByteCount: Int { header.capacity + control.capacity + message.payload.capacity }
 
-    /// Whether a compressed message is incomplete, so that there is an inflater.
+    /// Whether a compressed message is in progress, which means that an inflater is allocated.
     package var isInflating: Bool { message.isCompressed }
 
     /// Processes the next bytes of the stream, and appends the completed messages to `events`.
@@ -56,7 +56,7 @@ package struct MessageAssembler: ~Copyable {
     }
 
     /// The same as ``receive(_:into:)``, but stops when compressed messages have produced more than `inflatedLimit`
-    /// bytes. So a read full of small frames that decompress to large messages is not held in memory all at once.
+    /// bytes. This bounds memory when one read contains many small frames that decompress to large messages.
     ///
     /// - Returns: the number of processed bytes. Handle the events, and call again with the rest.
     package mutating func receive(

@@ -5,11 +5,11 @@ struct OpenFrame: Sendable {
     let isFinal: Bool
     /// The key for the next byte of the payload.
     var mask: MaskingKey
-    /// How many bytes of the payload are missing.
+    /// How many bytes of the payload have yet to arrive.
     var remaining: Int
 }
 
-/// An incomplete data message: in several frames or reads, or compressed.
+/// A data message that is being assembled, because it is compressed or spans several frames or reads.
 struct OpenMessage: ~Copyable {
     /// Whether the first fragment has arrived and the last one has not.
     private(set) var isOpen = false
@@ -34,7 +34,7 @@ struct OpenMessage: ~Copyable {
 
     /// Appends a part of a fragment.
     /// - Parameters:
-    ///   - remaining: how many bytes of the fragment are missing, including this part.
+    ///   - remaining: how many bytes of the fragment remain, including this part.
     ///   - limit: the size limit of the decompressed message in bytes.
     mutating func append(
         _ piece: UnsafeRawBufferPointer, _ mask: MaskingKey, expecting remaining: Int, limit: Int
@@ -96,8 +96,9 @@ struct OpenMessage: ~Copyable {
 }
 
 extension [UInt8] {
-    /// Doubles the capacity if it is too small, but reserves no more than the `expected` bytes, or a quarter more than
-    /// needed. So a message of many small fragments is not copied for each fragment.
+    /// Grows the buffer if it is too small. Reserves twice the needed size, or less if only `expected` more bytes will
+    /// arrive. Always reserves at least 25 % extra, so that a message of many small fragments is not copied for each
+    /// fragment.
     mutating func makeRoom(for added: Int, expecting expected: Int) {
         let needed = count + added
         guard capacity < needed else { return }

@@ -1,6 +1,6 @@
 /// A violation of RFC 6455 or RFC 7692 by the peer. The connection must be closed.
 package enum ProtocolViolation: Error, Equatable, Sendable, CustomStringConvertible {
-    /// A reserved bit is set that no agreed extension uses (§5.2).
+    /// A reserved bit is set that no negotiated extension uses (§5.2).
     case reservedBits
     /// A reserved opcode (§5.2).
     case reservedOpcode(UInt8)

@@ -4,7 +4,7 @@
 struct UTF8Progress {
     /// How many bytes of the current character are missing.
     private var missing: UInt8 = 0
-    /// The range of its next byte.
+    /// The valid range for the character's next byte.
     private var lowest: UInt8 = 0x80
     private var highest: UInt8 = 0xBF
 

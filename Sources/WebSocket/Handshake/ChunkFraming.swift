@@ -20,13 +20,13 @@ struct ChunkFraming {
     static let sizeDigits = 15
 
     private var state = State.size(digits: 0)
-    /// The number of missing bytes in the current chunk.
+    /// The number of bytes remaining in the current chunk.
     private var remaining: UInt64 = 0
 
     /// Whether the body is complete, including its trailers.
     var isAtEnd: Bool { if case .end = state { true } else { false } }
 
-    /// Whether there was a byte that is not allowed at its position.
+    /// Whether the body contained an unexpected byte.
     var isInvalid: Bool { if case .invalid = state { true } else { false } }
 
     /// Reads bytes up to the end of the body, or up to an invalid byte. Returns the number of bytes read.

@@ -13,7 +13,7 @@ package struct ClientHandshake: Sendable {
         /// The server chose a subprotocol or extension that the client did not offer.
         case notOffered(String)
 
-        /// A phrase for the user of a client.
+        /// A user-facing description.
         package var description: String {
             switch self {
             case .requestInvalid(let part): "\(part) contains a character that is not allowed"
@@ -43,7 +43,7 @@ package struct ClientHandshake: Sendable {
     ///   - target: the path and query, percent-encoded.
     ///   - nonce: 16 random bytes, new for each handshake.
     ///   - subprotocols: the offered subprotocols, in order of preference.
-    ///   - headers: further headers, such as `Authorization`.
+    ///   - headers: additional headers, such as `Authorization`.
     package init(
         host: String, target: String, nonce: (high: UInt64, low: UInt64), subprotocols: [String] = [],
         headers: [(name: String, value: String)] = []
@@ -73,7 +73,7 @@ package struct ClientHandshake: Sendable {
 
     /// Verifies the server's response.
     ///
-    /// - Returns: the result, or `nil` if bytes are missing.
+    /// - Returns: the result, or `nil` if more bytes are needed.
     package func verify(
         _ bytes: UnsafeRawBufferPointer, limit: Int = RequestHead.defaultLimit
     ) throws(Failure) -> Agreement? {

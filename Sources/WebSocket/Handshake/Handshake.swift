@@ -4,17 +4,17 @@ package enum Handshake {
     package struct Acceptance: Equatable, Sendable {
         /// The complete 101 response.
         package let response: [UInt8]
-        /// The chosen subprotocol; `nil` if the server supports none of the client's.
+        /// The chosen subprotocol; `nil` if the server supports none that the client offered.
         package let subprotocol: String?
-        /// The agreed compression; `nil` for none.
+        /// The negotiated compression; `nil` for none.
         package let deflate: DeflateAgreement?
     }
 
     /// Accepts or refuses a handshake.
     ///
     /// - Parameters:
-    ///   - subprotocols: the supported subprotocols. The handshake chooses the first one in the client's list that is
-    ///     among them. If there is none, it succeeds without a subprotocol (RFC 6455 §4.2.2).
+    ///   - subprotocols: the supported subprotocols. The handshake picks the first supported one in the client's list.
+    ///     If there is no match, the handshake succeeds without a subprotocol (RFC 6455 §4.2.2).
     ///   - compresses: whether to accept permessage-deflate if the client offers it.
     package static func accept(
         _ head: RequestHead, subprotocols: [String] = [], compresses: Bool = false

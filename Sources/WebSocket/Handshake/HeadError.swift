@@ -4,7 +4,7 @@ package enum HeadError: Error, Equatable, Sendable, CustomStringConvertible {
     case tooLarge(limit: Int)
     /// The first line is not a valid request line or status line.
     case startLineInvalid
-    /// A header is malformed. `line` is its number, starting at 1 after the first line.
+    /// A header is malformed. `line` counts the header lines from 1.
     case fieldInvalid(line: Int)
 
     /// A phrase for logs and responses.

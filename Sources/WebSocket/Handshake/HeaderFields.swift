@@ -42,7 +42,7 @@ func isEqualIgnoringCase(_ left: String, _ right: String) -> Bool {
     return left.utf8.elementsEqual(right.utf8) { lowered($0) == lowered($1) }
 }
 
-/// Returns a text without spaces and tabs at both ends.
+/// Removes leading and trailing spaces and tabs.
 func trimmed<Text: BidirectionalCollection<UInt8>>(_ text: Text) -> Text.SubSequence {
     func isSpace(_ byte: UInt8) -> Bool { byte == 0x20 || byte == 0x09 }
     var rest = text.drop(while: isSpace)

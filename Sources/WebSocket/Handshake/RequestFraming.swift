@@ -7,13 +7,13 @@ package struct RequestFraming: Sendable {
     package enum Step: Equatable, Sendable {
         /// A complete head of `count` bytes. Its body or the next request follows.
         case head(RequestHead, count: Int)
-        /// This many bytes of a body, or between two requests.
+        /// This many bytes belong to a body, or lie between two requests.
         case pass(Int)
         /// More bytes are needed.
         case incomplete
         /// The last request has ended. The connection must not be reused (RFC 9112 §9.3).
         case finished
-        /// The boundaries are ambiguous. This is final.
+        /// The boundaries are ambiguous. The parser never leaves this state.
         case unclear
     }
 
@@ -44,7 +44,7 @@ package struct RequestFraming: Sendable {
         }
     }
 
-    /// Returns what the first bytes are. Pass the bytes after them to the next call.
+    /// Classifies the bytes at the start of the buffer. Pass the remaining bytes to the next call.
     package mutating func next(_ bytes: UnsafeRawBufferPointer) -> Step {
         switch state {
         case .unclear: return .unclear

@@ -15,7 +15,7 @@ package struct RequestHead: Equatable, Sendable {
     /// Parses the head of a request.
     ///
     /// - Parameter limit: the size limit of the head in bytes, including its empty line.
-    /// - Returns: the head and its length, or `nil` if bytes are missing.
+    /// - Returns: the head and its length, or `nil` if more bytes are needed.
     package static func parse(
         _ bytes: UnsafeRawBufferPointer, limit: Int = defaultLimit
     ) throws(HeadError) -> (head: RequestHead, consumed: Int)? {
@@ -66,8 +66,8 @@ package struct RequestHead: Equatable, Sendable {
     /// Returns the decoded value of the first query parameter with this name, or `nil` if there is none. The value of a
     /// parameter without `=` is empty.
     ///
-    /// A malformed value is returned as it was sent. So the caller refuses it, and does not mistake it for a missing
-    /// one.
+    /// A malformed value is returned undecoded, so that the caller refuses it instead of treating the parameter as
+    /// missing.
     package func queryItem(_ name: String) -> String? {
         guard let mark = target.utf8.firstIndex(of: UInt8(ascii: "?")) else { return nil }
         for item in target.utf8[target.utf8.index(after: mark)...].split(separator: UInt8(ascii: "&")) {
@@ -80,7 +80,7 @@ package struct RequestHead: Equatable, Sendable {
     }
 }
 
-/// Percent-decodes a text (RFC 3986 §2.1). Returns `nil` if it is malformed or not UTF-8.
+/// Percent-decodes a string (RFC 3986 §2.1). Returns `nil` if it is malformed or not UTF-8.
 ///
 /// - Parameter plusIsSpace: whether `+` is a space, as in HTML forms.
 func percentDecoded(_ text: some Sequence<UInt8>, plusIsSpace: Bool) -> String? {

@@ -1,7 +1,7 @@
 import ArgumentParser
 import Foundation
 
-/// The options of all scenarios.
+/// The options shared by all scenarios.
 struct LoadOptions: ParsableArguments {
     @OptionGroup var client: ClientOptions
 
@@ -85,7 +85,8 @@ struct LoadOptions: ParsableArguments {
             messageSize: size, atOnce: atOnce, timeout: .seconds(timeout))
     }
 
-    /// Prints the report. Throws if messages were lost, repeated or out of order, which exits the process with 65.
+    /// Prints the report. Throws if messages were lost, repeated or out of order, which exits the process with status
+    /// 65.
     func conclude(_ report: LoadReport) throws(CommandFailure) {
         if client.json {
             writeLine(report.json)

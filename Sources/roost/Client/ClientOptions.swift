@@ -40,7 +40,7 @@ struct ClientOptions: ParsableArguments {
         return addresses
     }
 
-    /// The address for clients of another member. It uses TLS if the first address does.
+    /// Returns another cluster member's client-facing address. Uses TLS if the first configured address does.
     func address(of member: JSONView) throws(CommandFailure) -> ServerAddress {
         let first = try addresses()[0]
         let hostPort = member[first.isSecure ? "tlsListen" : "listen"]?.string

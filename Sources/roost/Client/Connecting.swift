@@ -2,10 +2,10 @@ import RoostClient
 
 /// When a command stops trying to connect.
 enum RetryPolicy {
-    /// As soon as none of the addresses can be reached, at any time.
+    /// Stop whenever no address is reachable.
     case untilUnreachable
-    /// As soon as none of the addresses can be reached, but only before the first session. After it, the command waits
-    /// for nodes to return.
+    /// Stop if no address is reachable before the first session. Once the command has had a session, it waits for the
+    /// nodes to come back.
     case untilConnected
 }
 
@@ -50,7 +50,7 @@ private func makeClient(_ addresses: [ServerAddress], token: String?) throws(Com
     var options = RoostClient.Options()
     options.token = token.map(Token.fixed)
     options.discoversNodes = false
-    options.outboxLimit = .max  // commands limit their messages themselves
+    options.outboxLimit = .max  // each command limits its own pending messages
     if let secure = addresses.first(where: \.isSecure) {
         options.trustedAuthorities = secure.authorities
         do throws(ConnectFailure) {
@@ -119,7 +119,7 @@ extension CommandFailure {
     }
 }
 
-/// Adds advice for the user to a reason.
+/// Adds troubleshooting advice to a failure reason.
 private func advice(_ reason: String) -> String {
     guard reason == "\(ConnectFailure.certificateNotTrusted)" else { return reason }
     return "\(reason); set its CA with --ca-file or ROOST_CA_FILE"

@@ -2,8 +2,8 @@ import JSON
 
 /// Selects the nodes that a command queries over REST.
 enum NodeClients {
-    /// Returns a client for the first address that responds, without the node's name; or clients for all living nodes,
-    /// with their names.
+    /// If `all` is set, returns a client and the node name for every live node. Otherwise returns one unnamed client
+    /// for the first address that responds.
     static func of(_ client: ClientOptions, all: Bool) async throws -> [(node: String, rest: RESTClient)] {
         let first = try RESTClient(client)
         guard all else { return [("", first)] }
@@ -11,7 +11,8 @@ enum NodeClients {
         let living = (status["members"]?.elements() ?? []).filter {
             $0["state"]?.string == "alive" || $0["state"]?.string == "suspect"
         }
-        // A single node may not be reachable at its own address, for example in a container. Use the given one.
+        // A single node may not be reachable at its advertised address, for example in a container. Use the address
+        // that the user gave.
         guard living.count > 1 else { return [(status["node"]?["name"]?.string ?? "?", first)] }
         return try living.map { member in
             let address = try client.address(of: member)

@@ -24,7 +24,7 @@ struct NodeMetrics: Sendable {
     /// The sum of the values; 0 if there are none.
     func total(_ name: String, _ label: String = "") -> Double { values(name, label).reduce(0, +) }
 
-    /// The value of a label of the metric's first series.
+    /// Returns a label's value from the metric's first series.
     func text(_ name: String, label: String) -> String? {
         guard let labels = samples[name[...]]?.first?.labels, let start = labels.firstRange(of: "\(label)=\"") else {
             return nil
@@ -33,7 +33,7 @@ struct NodeMetrics: Sendable {
     }
 }
 
-/// Runs a task with a timeout. A stopped process accepts connections, but never responds.
+/// Runs a task with a timeout, because a suspended process accepts connections but never responds.
 func answer<Value: Sendable>(
     within limit: Duration, _ body: @escaping @Sendable () async throws -> Value
 ) async throws -> Value {

@@ -16,7 +16,7 @@ struct RESTClient {
         self.token = token
     }
 
-    /// Why the first node is not ready; nil if it is.
+    /// Why the first node is not ready; nil if it is ready.
     func unreadiness() async throws(CommandFailure) -> String? {
         let (status, bytes) = try await exchange(addresses[0], .GET, "/readyz", nil)
         if status == 200 { return nil }
@@ -28,7 +28,7 @@ struct RESTClient {
         token = options.bearer
     }
 
-    /// Sends a request and returns the JSON response: the content of `data`, if it has that key.
+    /// Sends a request and returns the JSON response, or only its `data` field if there is one.
     func call(_ method: HTTPMethod, _ path: String, body: [UInt8]? = nil) async throws(CommandFailure) -> JSONView {
         let (status, bytes, address) = try await send(method, path, body)
         return try read(status, bytes, from: address)
@@ -189,7 +189,7 @@ struct RESTClient {
     }
 }
 
-/// Encodes a text as one path segment (RFC 3986 §3.3).
+/// Encodes a string as one path segment (RFC 3986 §3.3).
 func pathSegment(_ text: String) -> String {
     var result = ""
     for byte in text.utf8 {

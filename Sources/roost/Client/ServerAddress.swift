@@ -1,6 +1,6 @@
 import Model
 
-/// A node's address for clients: `http://HOST:PORT`, `https:`, `ws:`, `wss:`, or `HOST:PORT`.
+/// A node's client-facing address: `http://HOST:PORT`, `https:`, `ws:`, `wss:`, or `HOST:PORT`.
 struct ServerAddress: Equatable, Sendable, CustomStringConvertible {
     let hostPort: HostPort
     let isSecure: Bool
@@ -39,7 +39,7 @@ struct ServerAddress: Equatable, Sendable, CustomStringConvertible {
 }
 
 extension String {
-    /// The first occurrence of a text.
+    /// The first occurrence of a substring.
     fileprivate func range(of text: String) -> Range<Index>? {
         var start = startIndex
         while start < endIndex {

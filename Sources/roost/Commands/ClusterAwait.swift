@@ -36,7 +36,7 @@ extension ClusterCommand {
     }
 }
 
-/// Checks whether all members have everything that any member had at the start.
+/// Checks whether every cluster member has replicated all records that existed when the check started.
 private struct CatchingUp {
     /// The minimum number of members. Nodes that have just started know only themselves.
     let fewest: Int

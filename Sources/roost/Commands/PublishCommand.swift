@@ -84,7 +84,7 @@ final class InputLines: Sendable {
 
     init(_ single: String?, window: Int) {
         // Starts at 0 and is then raised, because a semaphore must not be freed while its value is below its initial
-        // one.
+        // value.
         let semaphore = DispatchSemaphore(value: 0)
         for _ in 0..<window { semaphore.signal() }
         self.semaphore = semaphore

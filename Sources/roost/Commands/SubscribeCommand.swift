@@ -45,7 +45,7 @@ struct SubscribeCommand: AsyncParsableCommand {
                 for (index, topic) in topics.enumerated() {
                     group.addTask { try await follow(topic, after: topics[..<index], with: roost, progress) }
                 }
-                // The first task ends when the wanted number of messages is written.
+                // The first task ends when the requested number of messages has been written.
                 _ = try await group.next()
                 group.cancelAll()
             }
@@ -68,7 +68,7 @@ struct SubscribeCommand: AsyncParsableCommand {
         for try await event in subscription {
             // Write a message only once if several filters match it.
             if others.contains(where: { topicMatches($0, event.topic) }) { continue }
-            // Messages after the last wanted one are not acknowledged, so they go to another member.
+            // Messages beyond the requested count are not acknowledged, so they go to another group member.
             guard progress.write({ write(event) }) else { return }
             if ack { try await acknowledge(event, of: subscription) }
             if progress.isFinished { return }
@@ -79,7 +79,7 @@ struct SubscribeCommand: AsyncParsableCommand {
         do {
             try await subscription.acknowledge(event)
         } catch let error as RoostError where error.code == .disconnected {
-            // The node is gone, so the message may be delivered to another member.
+            // The node is gone, so the message may be delivered to another group member.
         }
     }
 
@@ -96,7 +96,7 @@ struct SubscribeCommand: AsyncParsableCommand {
         writeLine(data.stringBytes ?? data.bytes)
     }
 
-    /// Counts the messages that are still wanted, over all topics.
+    /// Counts how many messages remain to be written, across all topics.
     private final class Progress: Sendable {
         private let remaining: Mutex<Int?>
 
@@ -104,7 +104,7 @@ struct SubscribeCommand: AsyncParsableCommand {
 
         var isFinished: Bool { remaining.withLock { $0 == 0 } }
 
-        /// Writes a message. Returns false if no more messages are wanted.
+        /// Writes a message. Returns false if the requested count was already reached.
         func write(_ body: () -> Void) -> Bool {
             remaining.withLock { remaining in
                 guard remaining != 0 else { return false }

@@ -122,7 +122,7 @@ struct TopicsCommand: AsyncParsableCommand {
 
         var hasLimit: Bool { retentionMessages != nil || retentionBytes != nil || retentionSeconds != nil }
 
-        /// Writes the options as members of an open object.
+        /// Writes the options as fields of an open JSON object.
         func write(to writer: inout JSONWriter, withRetention: Bool) {
             if let permission {
                 writer.key("permission")
@@ -173,7 +173,7 @@ struct TopicsCommand: AsyncParsableCommand {
         func run() async throws {
             let rest = try RESTClient(client)
             let letters = try await rest.call(.GET, "/api/v1/topics/\(pathSegment("$dead/" + name))")
-            // Messages that fail again meanwhile are not included.
+            // The count is fixed at the start, so messages that fail again are not retried a second time.
             let all = letters["messages"]?.unsigned ?? 0
             var (done, since): (UInt64, String) = (0, "beginning")
             while done < all {

@@ -49,8 +49,8 @@ struct TraceCommand: AsyncParsableCommand {
     }
 }
 
-/// Formats a trace event as a line of text: the time, the end of the message's id, what happened, and to whom. Nil for
-/// events that only programs need.
+/// Formats a trace event as a line of text: the time, the last characters of the message's id, what happened, and to
+/// whom. Nil for events that only programs need.
 private func line(for event: JSONView, isFollowing: Bool) -> String? {
     func text(_ name: String) -> String { event[name]?.string ?? "" }
     func column(_ word: String) -> String { word + String(repeating: " ", count: max(1, 14 - word.count)) }
@@ -76,7 +76,7 @@ private func line(for event: JSONView, isFollowing: Bool) -> String? {
     case "more": what = "\(column(type))\(count) subscribers on \(node) are not listed: use --user to see one"
     case "left-out": what = "\(column(type))\(count) events: there were too many"
     case "ready": return isFollowing ? "Tracing new messages. Press Ctrl-C to stop." : nil
-    // Only messages that have not arrived at a node are worth a line.
+    // Print a line only if a message has not arrived at a node.
     case "arrived": return nil
     default: what = "\(column(type))\(topic)\(reason)"
     }

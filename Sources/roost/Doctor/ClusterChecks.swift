@@ -7,26 +7,26 @@ struct ClusterChecks: Sendable {
     private let nodes: [Node]
     private let token: String?
 
-    /// The lag in records from which a member is reported.
+    /// A cluster member is reported if it lags by more than this many records.
     private static let lagLimit = 10_000.0
-    /// The clock difference in seconds from which it is reported. It makes messages appear in the wrong order.
+    /// Clock skew above this many seconds is reported, because skew makes messages appear in the wrong order.
     private static let clockLimit = 0.5
     private static let timeout: Duration = .seconds(5)
 
-    /// A member with its own status and metrics.
+    /// A cluster member, with the status and metrics that it reports.
     fileprivate struct Node: Sendable {
         let name: String
         let id: String
         let state: String
-        /// Whether the first node can replicate to it.
+        /// Whether the first node can replicate to this member.
         let isConnected: Bool
         let address: ServerAddress?
-        /// Why it accepts no messages; nil if it does.
+        /// Why this member does not accept messages; nil if it accepts them.
         var unreadiness: String?
-        /// Why it could not be queried.
+        /// Why this member could not be queried.
         var failure: String?
         var metrics: NodeMetrics?
-        /// How far its clock is ahead of this machine's, in seconds: the possible range.
+        /// Lower and upper bounds on how far this member's clock is ahead of the local clock, in seconds.
         var lead: ClosedRange<Double>?
     }
 
@@ -122,7 +122,8 @@ struct ClusterChecks: Sendable {
             "Synchronise both with chrony or systemd-timesyncd. The order and expiry of messages depend on them.")
     }
 
-    /// Finds nodes with another cluster key or name: the count of refused packets grows while they try to join.
+    /// Detects nodes with a different cluster key or name. Their attempts to join increase the count of refused
+    /// packets.
     private func strangers() async -> [Finding] {
         let before = reporting.map { ($0, $0.refusals) }.filter { $0.1 > 0 }
         var findings: [Finding] = []
@@ -197,7 +198,7 @@ struct ClusterChecks: Sendable {
 extension ClusterChecks.Node {
     fileprivate var isRunning: Bool { state == "alive" || state == "suspect" }
 
-    /// How often it has refused packets from nodes with another key or name.
+    /// How many times this member has refused packets from nodes with a different cluster key or name.
     fileprivate var refusals: Double {
         ["forged", "unknownKey", "wrongCluster"].reduce(0) { sum, reason in
             ["roost_gossip_packets_refused_total", "roost_bus_frames_refused_total"].reduce(sum) {
@@ -206,7 +207,7 @@ extension ClusterChecks.Node {
         }
     }
 
-    /// The same member with its current status and metrics.
+    /// Returns a copy of this member with its current status and metrics.
     fileprivate func queried(_ token: String?, _ timeout: Duration) async -> Self {
         var node = self
         guard let address else {

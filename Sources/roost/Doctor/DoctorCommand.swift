@@ -2,7 +2,7 @@ import ArgumentParser
 import Glibc
 import Runtime
 
-/// `roost doctor`: finds problems of this machine and of the cluster, and says how to solve them.
+/// `roost doctor`: finds problems on this machine and in the cluster, and says how to solve them.
 struct DoctorCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "doctor",

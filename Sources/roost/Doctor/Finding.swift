@@ -4,7 +4,7 @@ import JSON
 struct Finding: Sendable {
     enum Result: String, Sendable {
         case ok
-        /// It works now, but may fail later or under load.
+        /// Something works now, but may fail later or under load.
         case warning
         /// Something does not work.
         case problem
@@ -15,7 +15,7 @@ struct Finding: Sendable {
     let result: Result
     /// The result as a sentence without a full stop.
     let message: String
-    /// How to solve it; nil if the result is `ok`.
+    /// How to fix the problem; nil if the result is `ok`.
     let remedy: String?
 
     static func ok(_ check: String, _ message: String) -> Finding {

@@ -1,15 +1,15 @@
 import Glibc
 import Model
 
-/// Whether a node can listen at an address, and which process uses it (`proc_pid_net(5)`).
+/// Whether a node can listen at an address, and which process uses that address (`proc_pid_net(5)`).
 enum PortState: Sendable {
     case free
-    /// A process uses it; nil if the system does not say which one.
+    /// The port is in use. The owner is nil if the system does not identify the process.
     case taken(PortOwner?)
-    /// Why no process can listen there.
+    /// No process can listen at the address, for the given reason.
     case impossible(String)
 
-    /// Tries to bind a socket to the address, and closes it.
+    /// Tries to bind a socket to the address, and then closes the socket.
     init(_ hostPort: HostPort, isDatagram: Bool) {
         var hints = addrinfo()
         hints.ai_socktype = Int32((isDatagram ? SOCK_DGRAM : SOCK_STREAM).rawValue)
@@ -27,7 +27,7 @@ enum PortState: Sendable {
         }
         defer { close(descriptor) }
         var yes: Int32 = 1
-        // Like the node, so that closed connections in TIME_WAIT do not matter.
+        // Set `SO_REUSEADDR` as the node does, so that connections in TIME_WAIT do not block the bind.
         if !isDatagram { setsockopt(descriptor, SOL_SOCKET, SO_REUSEADDR, &yes, socklen_t(MemoryLayout<Int32>.size)) }
         if bind(descriptor, found.pointee.ai_addr, found.pointee.ai_addrlen) == 0 {
             self = .free
@@ -44,7 +44,7 @@ struct PortOwner: Sendable {
     let process: Int32
     let name: String
 
-    /// Nil if there is none, or it belongs to another user.
+    /// Returns nil if no process uses the port, or if the process belongs to another user.
     init?(of port: UInt16, isDatagram: Bool) {
         let sockets = Set(Self.sockets(at: port, isDatagram: isDatagram).map { "socket:[\($0)]" })
         guard !sockets.isEmpty else { return nil }

@@ -1,5 +1,6 @@
-/// The feed's tables and triggers in the followed database: a table with the keys of changed rows, three triggers per
-/// table that fill it, and a table with the feed's id. They are added only if the operator allows it.
+/// What the feed adds to the source database: a change table with the keys of changed rows, three triggers per
+/// published table that write to the change table, and a table with the feed's id. The feed adds them only with the
+/// operator's permission.
 struct ChangeTable {
     let file: SQLiteFile
 
@@ -41,7 +42,7 @@ struct ChangeTable {
             return
                 "INSERT INTO \(Self.name) (\"table\", \(names)) SELECT \(SQLiteFile.literal(table.name)), \(values)\(condition);"
         }
-        // If the key changes, the old row ends and a new one begins.
+        // A key change is recorded as a deletion of the old row and an insertion of a new row.
         let hasMoved = " WHERE NOT (" + keys.map { "OLD.\($0) IS NEW.\($0)" }.joined(separator: " AND ") + ")"
         let body =
             switch event {
@@ -56,7 +57,7 @@ struct ChangeTable {
 
     private func triggerName(_ event: String, _ table: String) -> String { "\(Self.triggerPrefix)\(event)_\(table)" }
 
-    /// The tables without a trigger, or with a trigger for another key.
+    /// Returns the tables whose triggers are missing or were created for a different primary key.
     func tablesWithoutTriggers(_ tables: [FedTable]) throws(CommandFailure) -> [FedTable] {
         var missing: [FedTable] = []
         for table in tables {
@@ -96,7 +97,7 @@ struct ChangeTable {
         get throws(CommandFailure) { try file.rows("SELECT id FROM \(Self.identity)").first?[0].text ?? "" }
     }
 
-    /// The number of the latest change, even if it was deleted; 0 if there was none.
+    /// The number of the latest change, even if its entry has been deleted; 0 if nothing has changed yet.
     var newest: Int64 {
         get throws(CommandFailure) {
             try file.rows("SELECT seq FROM sqlite_sequence WHERE name = ?", [.text(Self.name)]).first?[0].integer ?? 0

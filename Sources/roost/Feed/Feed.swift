@@ -3,7 +3,7 @@ import Model
 /// Publishes a database: compares its tables with their topics once, then publishes changes.
 ///
 /// The topics are the only record of what was published. At each start, and after a schema change, the feed compares
-/// the rows of both sides and publishes the differences. So nothing is lost or published twice, whatever happened
+/// each table with its topic and publishes the differences. So nothing is lost or published twice, whatever happened
 /// meanwhile. Changes are deleted from the database after their rows have been acknowledged.
 final class Feed {
     private let file: SQLiteFile
@@ -18,10 +18,11 @@ final class Feed {
     private var warned: Set<String> = []
     /// The latest change that each table's last comparison included.
     private var comparedThrough: [String: Int64] = [:]
-    /// Rows that were read after further changes to them had been recorded, with the latest change that they include.
+    /// The latest change that each published row already reflects. A row that is read during a backlog also reflects
+    /// changes from later batches.
     private var publishedThrough: [Place: Int64] = [:]
 
-    /// The options of the operator.
+    /// The options that the operator chose.
     struct Plan: Sendable {
         /// The tables to publish; nil for all.
         var tables: [String]?
@@ -97,7 +98,8 @@ final class Feed {
         return gone.sorted { $0.name < $1.name }
     }
 
-    /// Publishes the differences between a table and its topic. They are kept in memory meanwhile.
+    /// Publishes the differences between a table and its topic. The differences stay in memory until they are
+    /// published.
     private func compare(_ table: FedTable) async throws(CommandFailure) -> Int {
         var known = try await topics.rows(of: table.topic)
         let (newest, rows) = try file.transaction { () throws(CommandFailure) -> (Int64, [FedRow]) in

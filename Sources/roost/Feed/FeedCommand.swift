@@ -87,7 +87,7 @@ struct FeedCommand: AsyncParsableCommand {
                         continue
                     }
                 } catch {
-                    // Retry if no node can be reached. All other errors need the operator.
+                    // Retry if no node can be reached. All other errors require operator action.
                     guard case .unreachable(let reason) = error, !once else { throw error }
                     if !isTroubled { writeError("roost: \(reason); trying again") }
                     isTroubled = true

@@ -8,7 +8,7 @@ struct FedRow: Sendable {
     let key: String
     /// The row as JSON; nil if it was deleted.
     let value: [UInt8]?
-    /// The message id with which a node recognises a repeated message.
+    /// The message id, which nodes use to detect duplicates.
     let messageID: String
 }
 

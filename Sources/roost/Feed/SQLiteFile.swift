@@ -6,7 +6,7 @@ final class SQLiteFile {
     let path: String
     private var handle: OpaquePointer?
 
-    /// How long to wait for the lock of another program, in milliseconds.
+    /// How long to wait for another program to release its lock, in milliseconds.
     private static let timeout: CInt = 10_000
 
     /// Opens an existing database.

@@ -26,7 +26,7 @@ private func write(_ bytes: [UInt8], to descriptor: Int32) {
         if count > 0 {
             rest = rest.dropFirst(count)
         } else if errno != EINTR && errno != EAGAIN {
-            // A closed pipe is a normal end; a full disk is not.
+            // A closed pipe is a normal way to exit, but a full disk is an error.
             exit(errno == EPIPE ? 0 : 74)
         }
     }

@@ -5,13 +5,13 @@ extension ClusterActivity {
     enum Order: String, CaseIterable {
         case name, messages, connections, processor, memory
 
-        /// The next order, cyclically.
+        /// The next sort order, wrapping around after the last.
         var next: Order { Self.allCases[(Self.allCases.firstIndex(of: self)! + 1) % Self.allCases.count] }
     }
 
     /// The activity as text.
     ///
-    /// - Parameter count: the maximum number of topics and of connections.
+    /// - Parameter count: the maximum number of rows in the topic list and in the connection list.
     func lines(by order: Order, atMost count: Int) -> [String] {
         var nodes = [["NODE", "STATE", "IN/S", "OUT/S", "CONNECTIONS", "BEHIND", "CPU", "MEMORY", "DISK FREE"]]
         nodes += self.nodes.sorted { ($1.weight(order), $0.name) < ($0.weight(order), $1.name) }.map { node in

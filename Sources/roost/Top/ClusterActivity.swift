@@ -8,7 +8,7 @@ struct ClusterActivity: Sendable {
     var topics: [Topic] = []
     /// Sorted by queued bytes, highest first.
     var connections: [Connection] = []
-    /// What the user may not see, as a sentence.
+    /// A sentence that explains what the user lacks permission to see.
     var note: String?
 
     struct Node: Sendable {
@@ -18,9 +18,9 @@ struct ClusterActivity: Sendable {
         var published: Double?
         var delivered: Double?
         var connections: Double?
-        /// The number of records that it has not replicated yet.
+        /// The number of records that this node has not replicated yet.
         var lag: Double?
-        /// In percent of one core.
+        /// CPU usage as a percentage of one core.
         var processor: Double?
         var memory: Double?
         var diskFree: Double?
@@ -53,17 +53,17 @@ actor ActivityWatch {
     private var counters: [String: (at: ContinuousClock.Instant, metrics: NodeMetrics)] = [:]
     private var heads: [String: (at: ContinuousClock.Instant, count: UInt64)] = [:]
     private var rates: [String: ClusterActivity.Topic] = [:]
-    /// The last topic of the previous update, if there are more.
+    /// The last topic that the previous update queried; nil if no topics follow it.
     private var place: String?
 
-    /// The number of topics per update. If there are more, each update queries the next ones.
+    /// The number of topics to query per update. Successive updates page through the remaining topics.
     private static let topicsPerUpdate = 100
     private static let parallelRequests = 8
     private static let timeout: Duration = .seconds(5)
 
     init(_ client: ClientOptions) { self.client = client }
 
-    /// - Parameter advances: whether the next update continues with further topics.
+    /// - Parameter advances: whether the next update moves on to the next page of topics.
     func update(advances: Bool = true) async throws -> ClusterActivity {
         let rest = try RESTClient(client)
         let status = try await answer(within: Self.timeout) { try await rest.call(.GET, "/api/v1/cluster") }
@@ -159,8 +159,8 @@ private struct NodeAnswer: Sendable {
     private(set) var connections: [ClusterActivity.Connection] = []
     private(set) var refusal: String?
 
-    /// - Parameter isFirst: whether it is the node at the given address, which may differ from the one that it
-    ///   announces.
+    /// - Parameter isFirst: whether this member is the node at the address that the user gave. That address may differ
+    ///   from the node's advertised address.
     init(_ member: JSONView, _ client: ClientOptions, isFirst: Bool) async {
         let state = member["state"]?.string
         let isSingle = (try? client.addresses().count) == 1

@@ -15,7 +15,7 @@ struct LastHour {
     /// Adds a node's response to `GET /api/v1/figures`.
     mutating func add(_ answer: JSONView, of node: String) {
         for sample in answer["samples"]?.elements() ?? [] {
-            // The time up to the minute, from 2026-11-21T07:09:50.123Z.
+            // Truncates a timestamp such as 2026-11-21T07:09:50.123Z to the minute.
             let time = String((sample["time"]?.string ?? "").prefix(16))
             var minute = minutes[time]?[node] ?? Minute()
             minute.samples += 1

@@ -59,7 +59,7 @@ struct TopCommand: AsyncParsableCommand {
         for line in activity.lines(by: .name, atMost: 10) { writeLine(line) }
     }
 
-    /// Redraws until the user quits. Nodes are queried by another task, so that slow nodes do not delay keys.
+    /// Redraws until the user quits. Nodes are queried by another task, so that slow nodes do not delay keyboard input.
     private func show(_ first: ClusterActivity, _ watch: ActivityWatch, on screen: consuming Screen) async {
         let latest = Latest(first)
         let updating = Task {
@@ -92,7 +92,7 @@ struct TopCommand: AsyncParsableCommand {
     }
 }
 
-/// The latest activity, and why there is no newer one.
+/// The latest activity, and the error if the last update failed.
 private final class Latest: Sendable {
     private let state: Mutex<(activity: ClusterActivity, trouble: String?, count: Int)>
 

@@ -1,16 +1,18 @@
 import Model
 
-/// The conflicts between two processes with the same node id that this node is resolving. At most one for each node.
+/// The node id conflicts that this node is resolving, at most one per id. In a conflict, two processes claim the same
+/// id.
 ///
 /// A restarted node and a copied data directory look the same: a new process of a known node sends packets. So a member
-/// that considers the earlier process (the incumbent) alive pings it first. If it answers, the new process (the
-/// newcomer) is refused and must exit. Otherwise the earlier process is declared dead, and the new one is accepted.
+/// that considers the earlier process (the incumbent) alive pings it first. If the incumbent answers, the new process
+/// (the newcomer) is refused and must exit. Otherwise the earlier process is declared dead, and the new one is
+/// accepted.
 package struct Challenges: Sendable {
     /// A check whether a process still owns the node id that a newcomer claims.
     package struct Challenge: Equatable, Sendable {
         /// The process that owns the id.
         package let incumbent: Run
-        /// The process that claims it.
+        /// The process that claims the id.
         package let newcomer: Run
         /// The address of the newcomer.
         package let address: ProcessAddress
@@ -18,7 +20,7 @@ package struct Challenges: Sendable {
         package let number: UInt32
         /// How many more pings will be sent.
         package fileprivate(set) var pingsLeft: Int
-        /// When the next ping is sent. After the last ping, when the newcomer is accepted.
+        /// When to send the next ping or, if no pings are left, to accept the newcomer.
         package fileprivate(set) var nextAt: MonotonicTime
 
         /// The node id that both processes claim.
@@ -41,7 +43,7 @@ package struct Challenges: Sendable {
     /// The earliest time at which ``advance(to:members:)`` has something to do.
     package var nextDeadline: MonotonicTime { challenges.map(\.nextAt).min() ?? .distantFuture }
 
-    /// Whether a challenge of this node's process is running.
+    /// Whether a challenge is in progress for the given node id.
     package func contains(_ node: NodeID) -> Bool { challenges.contains { $0.node == node } }
 
     /// Adds a challenge. The first ping is due at once.
@@ -81,7 +83,7 @@ package struct Challenges: Sendable {
             .map { challenges.remove(at: $0) }
     }
 
-    /// Moves all times by the duration of a stall.
+    /// Postpones all timers by the duration of a stall.
     package mutating func postpone(by stall: Duration) {
         for index in challenges.indices { challenges[index].nextAt = challenges[index].nextAt + stall }
     }

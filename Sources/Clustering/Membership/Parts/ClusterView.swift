@@ -8,7 +8,7 @@ package struct ClusterView: Sendable {
         case outdated
         /// The member is ignored, because the list is full.
         case listFull
-        /// The record is stored. It replaces `previous`; nil if the member was unknown.
+        /// The record was stored. `previous` is the record that it replaced; nil if the member was unknown.
         case stored(previous: Member?)
     }
 
@@ -61,19 +61,19 @@ package struct ClusterView: Sendable {
         return .stored(previous: known)
     }
 
-    /// Changes this node's own record, so that it is newer than one with `incarnation`.
+    /// Changes this node's own record, so that it is newer than any record with `incarnation`.
     package mutating func updateLocal(after incarnation: UInt64, state: MemberState) {
         local = local.with(incarnation: min(incarnation + 1, GossipPacket.maximumIncarnation), state: state)
         queue.enqueue(local.id)
     }
 
-    /// Sends this node's own record to the others again, because somebody has an old one.
+    /// Gossips this node's record again, because another member has an outdated copy.
     package mutating func resendLocal() { queue.enqueue(local.id) }
 
     private mutating func makeRoom() -> Bool {
         if others.members.count + 1 < settings.maximumMembers { return true }
         guard let node = others.removeOneThatLeft() else { return false }
-        // Its record can no longer be sent.
+        // The dropped member's record can no longer be sent.
         queue.remove(node)
         return true
     }
@@ -95,7 +95,7 @@ package struct ClusterView: Sendable {
         suspicions.due(at: now, pingInterval: settings.suspectPingInterval)
     }
 
-    /// Moves the deadlines of all suspicions by the duration of a stall.
+    /// Postpones the deadlines of all suspicions by the duration of a stall.
     package mutating func postponeSuspicions(by stall: Duration) { suspicions.postpone(by: stall) }
 
     // MARK: Packets
@@ -103,13 +103,13 @@ package struct ClusterView: Sendable {
     /// Whether there are changes that must still be sent.
     package var hasUnsentChanges: Bool { !queue.isEmpty }
 
-    /// Drops the unsent changes. For a node that is alone: a member that comes back gets the whole list.
+    /// Drops the unsent changes. Used when this node is alone, because a returning member gets the whole list anyway.
     package mutating func dropUnsentChanges() { queue = GossipQueue() }
 
-    /// Encodes a packet and fills it up with unsent changes. If the recipient is not considered alive, the first update
+    /// Encodes a packet and piggybacks unsent changes on it. If the recipient is not considered alive, the first update
     /// says so.
     ///
-    /// So a suspected member learns of the suspicion from the next ping (Lifeguard §4.3, buddy system).
+    /// This way, a suspected member learns of the suspicion from the next ping (Lifeguard §4.3, buddy system).
     package mutating func packet(_ body: GossipPacket.Body, to node: NodeID, boot: Boot) -> [UInt8] {
         var writer = GossipPacketWriter(from: sender, body)
         if let recipient = others[node], recipient.boot == boot, recipient.state != .alive {

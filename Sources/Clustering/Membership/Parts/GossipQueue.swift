@@ -8,7 +8,7 @@ import Model
 package struct GossipQueue: Sendable {
     private struct Entry: Sendable {
         let node: NodeID
-        /// How often the record was sent since it last changed.
+        /// How many times the record was sent since it last changed.
         var transmissions: Int
     }
 
@@ -43,8 +43,8 @@ package struct GossipQueue: Sendable {
         entries.removeAll { $0.node == node }
     }
 
-    /// How often each record is sent in a cluster of `members`: `multiplier` × ⌈log10(N + 1)⌉, as in `retransmitLimit`
-    /// of memberlist.
+    /// How many times each record is sent in a cluster of `members`: `multiplier` × ⌈log10(N + 1)⌉, as in
+    /// `retransmitLimit` of memberlist.
     package static func retransmitLimit(multiplier: Int, members: Int) -> Int {
         multiplier * Int(log10(Double(members + 1)).rounded(.up))
     }

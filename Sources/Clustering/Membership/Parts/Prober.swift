@@ -9,7 +9,8 @@ package struct Prober: Sendable {
     package enum Step: Equatable {
         /// Ping the target again, and ask the relays to ping it too.
         case askRelays([Member], target: Member, number: UInt32)
-        /// Nobody got an answer from the target. It is nil if another process has replaced it in the meantime.
+        /// Nobody got an answer from the target. `target` is nil if a new process has replaced the probed one in the
+        /// meantime.
         case failed(target: Member?)
     }
 
@@ -49,7 +50,7 @@ package struct Prober: Sendable {
     /// When to continue the current probe, or to start the next one.
     package var nextDeadline: MonotonicTime { current.map { $0.relaysAt ?? $0.endsAt } ?? nextAt }
 
-    /// Adds a member that has come alive at a random place in the current round (SWIM §4.3).
+    /// Inserts a newly alive member at a random point in the current round (SWIM §4.3).
     package mutating func insert(_ node: NodeID, using random: inout RandomSource) {
         guard !order.contains(node) else { return }
         order.insert(node, at: Int.random(in: 0...order.count, using: &random))
@@ -77,7 +78,7 @@ package struct Prober: Sendable {
 
     /// Starts the next probe if it is due.
     ///
-    /// - Parameter isPaused: whether this node probes nobody at the moment.
+    /// - Parameter isPaused: whether probing is paused.
     /// - Returns: the member to ping and the number of the ping; nil if no probe has started.
     package mutating func startNext(
         among members: MemberList, isPaused: Bool, numbers: inout PingNumbers, using random: inout RandomSource,
@@ -120,7 +121,7 @@ package struct Prober: Sendable {
     /// Gives later probes more time, because this node may be the slow one.
     package mutating func distrustOwnTiming() { health.adjust(by: 1) }
 
-    /// Moves all times by the duration of a stall.
+    /// Postpones all timers by the duration of a stall.
     package mutating func postpone(by stall: Duration) {
         nextAt = nextAt + stall
         guard let probe = current else { return }

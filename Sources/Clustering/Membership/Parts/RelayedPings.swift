@@ -12,13 +12,13 @@ package struct RelayedPings: Sendable {
         package let requester: ProcessAddress
         /// The number of the request.
         package let requestNumber: UInt32
-        /// When the requester is told that there is no answer yet; nil after that.
+        /// When the requester is told that there is no answer yet; nil once this nack has been sent.
         package fileprivate(set) var nackAt: MonotonicTime?
         /// When the ping is forgotten.
         package fileprivate(set) var endsAt: MonotonicTime
     }
 
-    /// The maximum number of pings. After that, a new one replaces the oldest.
+    /// The maximum number of pings. At the limit, a new ping replaces the oldest.
     package static let maximumCount = 256
 
     private var pings: [Ping] = []
@@ -30,7 +30,7 @@ package struct RelayedPings: Sendable {
 
     /// Adds a ping that is being sent.
     ///
-    /// - Parameter requestNumber: the number by which the requester knows the ping.
+    /// - Parameter requestNumber: the number in the requester's ping request.
     package mutating func insert(
         _ number: UInt32, to target: NodeID, for requester: ProcessAddress, requestNumber: UInt32,
         settings: MembershipSettings, at now: MonotonicTime
@@ -47,7 +47,7 @@ package struct RelayedPings: Sendable {
         pings.firstIndex { $0.number == number && $0.target == node }.map { pings.remove(at: $0) }
     }
 
-    /// Returns each ping once that was not answered in time, and forgets the old ones.
+    /// Returns the pings that have timed out since the last call, and discards expired pings.
     package mutating func unanswered(at now: MonotonicTime) -> [Ping] {
         var unanswered: [Ping] = []
         for index in pings.indices {
@@ -59,7 +59,7 @@ package struct RelayedPings: Sendable {
         return unanswered
     }
 
-    /// Moves all times by the duration of a stall.
+    /// Postpones all timers by the duration of a stall.
     package mutating func postpone(by stall: Duration) {
         for index in pings.indices {
             pings[index].nackAt = pings[index].nackAt.map { $0 + stall }

@@ -2,7 +2,7 @@ import Model
 
 /// The addresses from the configuration at which other nodes may be found.
 ///
-/// As long as no living node is known at an address, it is greeted again and again, with growing pauses.
+/// This node keeps sending hellos to each address, with exponential backoff, while it knows of no live node there.
 package struct Seeds: Sendable {
     private struct Seed: Sendable {
         /// The resolved address.
@@ -11,7 +11,7 @@ package struct Seeds: Sendable {
         var met: NodeID?
         /// When the seed is greeted next, if that is still necessary.
         var nextAt: MonotonicTime
-        /// The pause after the next greeting.
+        /// The backoff after the next hello.
         var pause: Duration
     }
 
@@ -64,8 +64,8 @@ package struct Seeds: Sendable {
         return due
     }
 
-    /// The addresses to report because this node has found no other one for a long time; empty if there is nothing to
-    /// report now.
+    /// The addresses to report because this node has found no peer for a long time; empty if there is nothing to report
+    /// now.
     package mutating func isolation(at now: MonotonicTime, members: MemberList) -> [HostPort] {
         guard isolatedAt <= now, members.members.isEmpty else { return [] }
         isolatedAt = now + settings.isolationReportInterval

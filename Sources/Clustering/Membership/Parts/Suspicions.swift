@@ -16,7 +16,7 @@ package struct Suspicions: Sendable {
     /// The members that suspect `node`.
     package func accusers(of node: NodeID) -> [NodeID] { suspicions.first { $0.node == node }?.accusers ?? [] }
 
-    /// Adds the suspicion of a member that has none.
+    /// Starts a suspicion of a member that is not yet suspected.
     package mutating func start(_ suspicion: Suspicion) {
         let index = suspicions.firstIndex { suspicion.node < $0.node } ?? suspicions.endIndex
         suspicions.insert(suspicion, at: index)
@@ -52,22 +52,22 @@ package struct Suspicions: Sendable {
         return due
     }
 
-    /// Moves all times by the duration of a stall.
+    /// Postpones all timers by the duration of a stall.
     package mutating func postpone(by stall: Duration) {
         for index in suspicions.indices { suspicions[index].postpone(by: stall) }
     }
 }
 
-/// The time that a member has to refute its death.
+/// The timer within which a suspected member must refute the suspicion, or be declared dead.
 ///
-/// The time is long at first, and gets shorter with each member that independently suspects the same member (Lifeguard
-/// §4.2): max(minimum, maximum − (maximum − minimum) × log(C + 1) / log(K + 1)) for C of K confirmations.
+/// The timeout starts long and shrinks with each independent confirmation (Lifeguard §4.2): max(minimum, maximum −
+/// (maximum − minimum) × log(C + 1) / log(K + 1)) for C of K confirmations.
 package struct Suspicion: Sendable {
     /// The suspected member.
     package let node: NodeID
     /// When this node started the suspicion.
     package private(set) var startedAt: MonotonicTime
-    /// The members that suspect it, sorted by id. At most ``MemberUpdate/maximumAccusers``.
+    /// The members that suspect `node`, sorted by id. At most ``MemberUpdate/maximumAccusers``.
     package private(set) var accusers: [NodeID]
     /// When this node next pings the suspected member; nil if only other members suspect it.
     package fileprivate(set) var nextPingAt: MonotonicTime?
@@ -108,7 +108,7 @@ package struct Suspicion: Sendable {
         return startedAt + max(minimum, maximum - (maximum - minimum) * share)
     }
 
-    /// Moves all times by the duration of a stall.
+    /// Postpones all timers by the duration of a stall.
     package mutating func postpone(by stall: Duration) {
         startedAt = startedAt + stall
         nextPingAt = nextPingAt.map { $0 + stall }

@@ -14,7 +14,7 @@ package struct AnnouncementProgress {
     /// The version of this node's interest that the peer uses to forward messages.
     package private(set) var confirmedInterest: UInt64 = 0
     private var presence = Presence()
-    /// When the peer last got the time on this node's clock.
+    /// When this node last sent its clock reading to the peer.
     private var lastClock = MonotonicTime.zero
 
     /// Versions of this node's presence set.
@@ -28,17 +28,17 @@ package struct AnnouncementProgress {
         var lastReset: MonotonicTime?
     }
 
-    /// A change of interest that waits to be sent.
+    /// A queued change of interest.
     private enum OwedInterest {
         /// The whole interest. It replaces what the peer has.
         case all
-        /// The difference to a version that was sent to the peer.
+        /// The changes since a version that was already sent to the peer.
         case change(base: UInt64, added: Set<TopicFilter>, removed: Set<TopicFilter>)
     }
 
     package init() {}
 
-    /// Whether an announcement waits to be sent.
+    /// Whether any announcement is queued.
     package var isPending: Bool { owesVector || owesSubscribers || owedInterest != nil }
 
     // MARK: Announcements
@@ -72,7 +72,7 @@ package struct AnnouncementProgress {
     }
 
     /// Compares the versions that the peer reports. If the peer considered this node dead, it has dropped the
-    /// announcements. Then they are queued again, at most once per `interval`.
+    /// announcements. In that case, they are queued again, at most once per `interval`.
     package mutating func compare(
         interest: UInt64, presence theirs: UInt64?, in window: SendWindow, interval: Duration, at now: MonotonicTime
     ) {
@@ -87,7 +87,8 @@ package struct AnnouncementProgress {
         }
     }
 
-    /// Whether to send the time now, because the last time was `interval` ago. If so, the time counts as sent.
+    /// Whether a clock reading is due, because the last one was sent at least `interval` ago. If so, marks the reading
+    /// as sent.
     package mutating func takeClock(after interval: Duration = .zero, at now: MonotonicTime) -> Bool {
         guard now - lastClock >= interval else { return false }
         lastClock = now

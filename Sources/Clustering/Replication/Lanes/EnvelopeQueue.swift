@@ -1,14 +1,14 @@
 import DequeModule
 import Model
 
-/// Peer messages that wait for room in a lane's window. They are sent before records.
+/// Peer messages that are queued until a lane's send window has room. They are sent before records.
 package struct EnvelopeQueue {
     private var envelopes = Deque<Envelope>()
     private var bytes = 0
 
     package init() {}
 
-    /// Adds a peer message. Returns false if more than `limit` bytes would wait.
+    /// Adds a peer message. Returns false if the queue would exceed `limit` bytes.
     package mutating func append(_ envelope: Envelope, limit: Int) -> Bool {
         guard bytes + envelope.bytes.count <= limit else { return false }
         envelopes.append(envelope)
@@ -24,7 +24,7 @@ package struct EnvelopeQueue {
         }
     }
 
-    /// Removes and returns the peer messages that may return to their senders.
+    /// Removes and returns the peer messages that may be returned to their senders.
     package mutating func removeReturnable() -> [Envelope] {
         let returned: [Envelope] = envelopes.filter { $0.returnPolicy != .never }
         envelopes.removeAll { $0.returnPolicy != .never }

@@ -2,8 +2,8 @@ import Model
 
 /// The connection between this process and one process of a peer: a stream of frames in each direction.
 ///
-/// The lane continues after silence, even if membership has considered the peer dead. A new process of the peer gets a
-/// new lane.
+/// The lane survives periods of silence, even if membership has considered the peer dead. A restarted peer gets a new
+/// lane.
 struct Lane {
     let peer: NodeID
     let boot: Boot
@@ -25,7 +25,8 @@ struct Lane {
     var epoch: Epoch?
     /// Whether membership considers the peer alive.
     var isReachable = true
-    /// Whether frames currently fail to pass in at least one direction. Membership may still consider the peer alive.
+    /// Whether frames are currently not getting through in at least one direction. Membership may still consider the
+    /// peer alive.
     var isSilent = false
     private(set) var lastHeard: MonotonicTime
     private var lastPulse: MonotonicTime
@@ -41,12 +42,12 @@ struct Lane {
         lastReconnect = now
     }
 
-    /// The peer's current run; nil until the peer has reported it.
+    /// The peer's current origin; nil until the peer has reported it.
     var run: Origin? { epoch.map { Origin(node: peer, epoch: $0) } }
 
     // MARK: Time
 
-    /// How long nothing has arrived from the peer, or nothing has reached the peer, whichever is longer.
+    /// How long the lane has been silent, inbound or outbound, whichever is longer.
     func silence(at now: MonotonicTime) -> Duration { max(now - lastHeard, window.silence(at: now)) }
 
     /// Whether the peer has had nothing to acknowledge for this long.
@@ -54,8 +55,8 @@ struct Lane {
         isReachable && control.isEmpty && !told.isPending && window.isIdle(for: time, at: now)
     }
 
-    /// Whether the connection must be replaced, because one direction has been silent for `interval` and the last
-    /// attempt is as long ago.
+    /// Whether the connection must be replaced, because one direction has been silent for `interval` and at least that
+    /// much time has passed since the last attempt.
     func needsConnection(after interval: Duration, at now: MonotonicTime) -> Bool {
         isReachable && now - lastReconnect >= interval && silence(at: now) >= interval
     }
@@ -84,7 +85,7 @@ struct Lane {
         window.credit = frame.credit
     }
 
-    /// Compares the versions of this node's announcements that the peer reports to have.
+    /// Checks which versions of this node's announcements the peer says it has.
     mutating func compareAnnouncements(
         interest: UInt64, presence: UInt64?, interval: Duration, at now: MonotonicTime
     ) {
@@ -97,7 +98,7 @@ struct Lane {
         inbound.synced(through: sequence) { slot in run.map { vector[$0, slot] } ?? .max }
     }
 
-    /// Starts to push own records after the positions that the peer has.
+    /// Starts pushing this node's records, beginning after the positions that the peer already has.
     mutating func startPush(from vector: VersionVector, of own: Origin, tail: RecordTail) {
         window.restart(ownDurable: push.start(from: vector, of: own, tail: tail))
     }
@@ -125,7 +126,8 @@ struct Lane {
         push.isOutdated ? 0 : window.room(bytes: settings.windowBytes, frames: settings.maximumUnsyncedFrames)
     }
 
-    /// Fills the next frame with queued items, then peer messages, then items that were read for the peer, then own records.
+    /// Fills the next frame with queued items, then peer messages, then items that were read for the peer, then this
+    /// node's records.
     mutating func fill(_ body: inout FrameBody, from tail: RecordTail) {
         var taken = 0
         for item in control {
@@ -160,6 +162,6 @@ struct Lane {
         return header.encode() + body
     }
 
-    /// Removes and returns the unconfirmed peer messages that may return to their senders, oldest first.
+    /// Removes and returns the unconfirmed peer messages that may be returned to their senders, oldest first.
     mutating func returnUndeliverable() -> [Envelope] { window.returnUndeliverable() + peerMessages.removeReturnable() }
 }

@@ -29,7 +29,7 @@ struct LaneWatch {
         return isDue ? .down : nil
     }
 
-    /// Forgets all other members. The lane to a dead member does not matter.
+    /// Forgets all members that are not in `living`. The lane to a dead member does not matter.
     mutating func keep(_ living: Set<NodeID>) {
         guard !outages.isEmpty else { return }
         outages = outages.filter { living.contains($0.key) }

@@ -16,8 +16,8 @@ package struct PeerInterest {
     /// still be in flight.
     package mutating func unwanted(_ marks: [HighWatermark]) -> [HighWatermark] { marks.filter { !wants($0.topic) } }
 
-    /// Applies a change since version `base`. If `base` is 0, replaces everything. Ignores changes since another
-    /// version.
+    /// Applies a change since version `base`. If `base` is 0, replaces everything. Ignores the change if `base` is not
+    /// the current version.
     package mutating func apply(base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter]) {
         guard base == 0 || base == self.version else { return }
         if base == 0 { wanted = FilterTree() }

@@ -1,6 +1,6 @@
 import Model
 
-/// Requests of a peer for which this node must read its log or ring buffers. At most one read of each kind runs at a
+/// A peer's requests that require this node to read its log or ring buffers. At most one read of each kind runs at a
 /// time.
 package struct PeerReads {
     private var pulls: [Pull] = []
@@ -40,12 +40,12 @@ package struct PeerReads {
         pulls.append(Pull(origin: origin, after: positions))
     }
 
-    /// Sets which messages the peer fetches from a ring buffer. Replaces its last request.
+    /// Records the peer's request for messages from a ring buffer, replacing its previous request.
     package mutating func fetch(_ place: MemoryPartition, after offset: UInt64) {
         fetch = Fetch(place: place, after: offset)
     }
 
-    /// Sets which records the peer has lost. Replaces its last request.
+    /// Records the peer's request for records that it has lost, replacing its previous request.
     package mutating func repair(_ run: AbsentRun) { repair = Repair(run: run) }
 
     // MARK: Reads
@@ -112,11 +112,11 @@ package struct PeerReads {
         return items + [.repaired(repair.run)]
     }
 
-    /// Notes that a read for a pull has failed. It is repeated.
+    /// Notes that a read for a pull has failed. The read will be retried.
     package mutating func pullFailed(_ origin: Origin) {
         if pulls.first?.origin == origin { pulls[0].isReading = false }
     }
 
-    /// Notes that a read for a repair has failed. It is repeated.
+    /// Notes that a read for a repair has failed. The read will be retried.
     package mutating func repairFailed() { repair?.isReading = false }
 }

@@ -25,7 +25,7 @@ package struct ReceiveWindow {
     /// How many received frames are not durable yet.
     package var unsyncedCount: Int { unsynced.count }
 
-    /// Accepts the next frame. Returns false if the frame is a repeat or if an earlier one is missing.
+    /// Accepts the next frame. Returns false if the frame is a duplicate or if an earlier one is missing.
     package mutating func accept(_ number: UInt64) -> Bool {
         owesAcknowledgement = true
         guard number == received + 1 else { return false }
@@ -36,7 +36,7 @@ package struct ReceiveWindow {
     /// Notes what must be synced before the last frame is durable.
     ///
     /// - Parameters:
-    ///   - sequence: the last local sequence number of its records; 0 for none.
+    ///   - sequence: the last local sequence number of the frame's records; 0 for none.
     ///   - early: the last refused position in each slot.
     package mutating func awaitSync(of sequence: UInt64, early: [Slot: UInt64]) {
         let sequence = max(sequence, unsynced.last?.sequence ?? 0)
@@ -45,7 +45,7 @@ package struct ReceiveWindow {
 
     /// Reports that everything up to a local sequence number is synced on this node.
     ///
-    /// - Parameter position: returns the last synced position of a slot in the peer's current run.
+    /// - Parameter position: returns the last synced position of a slot in the peer's current epoch.
     package mutating func synced(through sequence: UInt64, position: (Slot) -> UInt64) {
         guard let first = unsynced.first, first.sequence <= sequence else { return }
         let done = unsynced.prefix { frame in

@@ -4,21 +4,22 @@ import Model
 /// Selects which of this node's own records a peer gets next. They come from memory if the peer is almost up to date,
 /// otherwise from the log.
 ///
-/// It also keeps items that were read for the peer from the log or a ring buffer. These are sent first.
+/// This type also queues items that were read for the peer from the log or a ring buffer. These are sent first.
 package struct RecordPush {
     private enum Source {
         /// The peer has not reported yet which records it has.
         case unstarted
-        /// Memory. The index counts all own records since the start of the node.
+        /// Records come from memory. The index counts all records that this node has written since it started.
         case tail(index: Int)
-        /// The log, from this local sequence number on. `isReading` is true while a read is running.
+        /// Records come from the log, starting at this local sequence number. `isReading` is true while a read is
+        /// running.
         case log(from: UInt64, isReading: Bool)
     }
 
     private var source = Source.unstarted
     /// The last position in each slot that the peer has or was sent.
     private var after = [UInt64](repeating: 0, count: Slot.count)
-    /// All own records up to this local sequence number were sent.
+    /// All of this node's records up to this local sequence number were sent.
     package private(set) var through: UInt64 = 0
     /// Items that were read but not sent yet.
     private var prepared = Deque<LaneItem>()
@@ -26,14 +27,13 @@ package struct RecordPush {
     private var preparedThrough: UInt64 = 0
     /// How many reads were running when the push restarted. Their results are ignored.
     private var staleReads = 0
-    /// Whether the reads so far left out records that later ones have replaced, and the end of the log is not reached
-    /// yet.
+    /// Whether the reads so far have skipped superseded records and have not yet reached the end of the log.
     private var leavesOut = false
-    /// When damaged records are read from the log again.
+    /// When to retry reading damaged records from the log.
     private var heldUpUntil = MonotonicTime.zero
     /// The last sent offset of each memory topic, until it is sent as a high watermark.
     private var highWatermarks: [TopicName: HighWatermark] = [:]
-    /// Whether records of memory topics may have left memory before they were sent.
+    /// Whether records of memory topics may have been evicted before they were sent.
     private var hasPassedOver = false
     /// Whether the peer's version does not support the next item. The peer gets nothing more until it is upgraded.
     package private(set) var isOutdated = false
@@ -78,9 +78,9 @@ package struct RecordPush {
 
     // MARK: Sending
 
-    /// Fills a frame with the items that were read, and then with own records from memory.
+    /// Fills a frame with the items that were read, and then with this node's records from memory.
     ///
-    /// - Returns: whether all own records up to ``through`` are sent and the frame is still empty.
+    /// - Returns: whether all of this node's records up to ``through`` are sent and the frame is still empty.
     package mutating func fill(_ body: inout FrameBody, from tail: RecordTail, interest: inout PeerInterest) -> Bool {
         while !body.isFull, let item = prepared.first {
             guard item.needs <= body.version else {
@@ -93,7 +93,7 @@ package struct RecordPush {
         guard prepared.isEmpty else { return false }
         prepared = []  // Releases the memory.
         // Advance only after everything is sent. Otherwise, a peer that has synced only a part would count as having
-        // all of it.
+        // all the prepared records.
         through = max(through, preparedThrough)
         return fillFromMemory(&body, from: tail, interest: &interest)
     }
@@ -108,7 +108,7 @@ package struct RecordPush {
             hasPassedOver = true
             return false
         }
-        // Earlier items in the frame may be records from the log, and somebody may wait for those.
+        // Earlier items in the frame may be records from the log, and a publisher may be waiting for those.
         var mayDeferSync = body.isEmpty && body.version >= WireVersions.deferredSyncs
         while position < tail.end, !body.isFull {
             let entry = tail[position]
@@ -162,7 +162,7 @@ package struct RecordPush {
     /// Processes a part of the log. Returns false if the read started before the push restarted.
     ///
     /// - Parameters:
-    ///   - snapshot: returns the registry, which is sent first if the log no longer has all of its records.
+    ///   - snapshot: returns the registry, which is sent first if the log no longer has all of the registry's records.
     ///   - pause: how long to wait before damaged records are read again.
     package mutating func prepare(
         _ chunk: JournalChunk, snapshot: () -> [LaneItem], tail: RecordTail, pause: Duration, at now: MonotonicTime
@@ -171,8 +171,8 @@ package struct RecordPush {
         if chunk.needsSnapshot { prepared += snapshot() }
         prepared += chunk.items(beyond: &after)
         if chunk.isHeldUp { heldUpUntil = now + pause }
-        // If a record was left out because a later one has replaced it, the peer has the later one only at the end of
-        // the log. If the first one counted as replicated before that, both could be lost.
+        // If a superseded record was skipped, the peer is only sure to have its replacement once the push reaches the
+        // end of the log. If the skipped record counted as replicated before then, both could be lost.
         leavesOut = !chunk.isAtEnd && (chunk.leavesOut || leavesOut)
         if !leavesOut { preparedThrough = chunk.next - 1 }
         // Switch to memory only at the end of the log. Only the log knows which positions no longer exist.
@@ -184,7 +184,7 @@ package struct RecordPush {
         return true
     }
 
-    /// Notes that a read of the log has failed. It is repeated later.
+    /// Notes that a read of the log has failed. The read is retried later.
     package mutating func readFailed() {
         guard !isStale(), case .log(let from, true) = source else { return }
         source = .log(from: from, isReading: false)
@@ -196,14 +196,15 @@ package struct RecordPush {
         return true
     }
 
-    /// Adds items that were read for the peer. They are sent before further own records.
+    /// Adds items that were read for the peer. They are sent before any more of this node's records.
     package mutating func append(_ items: [LaneItem]) { prepared += items }
 }
 
 extension JournalChunk {
     /// The items that a peer lacks.
     ///
-    /// - Parameter positions: the last position in each slot that the peer has or was sent. Advanced by these items.
+    /// - Parameter positions: the last position in each slot that the peer has or was sent. It is advanced past the
+    ///   returned items.
     func items(beyond positions: inout [UInt64]) -> [LaneItem] {
         var lacking: [LaneItem] = []
         for item in items {

@@ -1,19 +1,19 @@
 import DequeModule
 import Model
 
-/// This node's newest own records in memory, for peers that are almost up to date. When they exceed a size limit, the
-/// oldest ones are removed.
+/// The newest records that this node has written, kept in memory for peers that are almost up to date. When they exceed
+/// a size limit, the oldest ones are removed.
 package struct RecordTail {
     private var records = Deque<Sequenced>()
     private var bytes = 0
     private let limit: Int
     /// How many records were removed.
     package private(set) var base = 0
-    /// All own records from this local sequence number on are in memory.
+    /// All of this node's records from this local sequence number on are in memory.
     package private(set) var coveredFrom: UInt64
     /// The local sequence number of the newest record.
     package private(set) var lastSequence: UInt64
-    /// The last own position in each slot before the oldest record in memory.
+    /// For each slot, the position of this node's last record before the oldest record in memory.
     package private(set) var positionsBefore: [UInt64]
 
     package init(limit: Int, coveredFrom: UInt64, positions: [UInt64]) {

@@ -1,24 +1,25 @@
 import Model
 
-/// The sending side of a lane, using go-back-N. Frames are numbered from 1 and kept until the peer has received them.
-/// If one is missing, it is sent again with all later ones.
+/// The sending side of a lane, using go-back-N. Frames are numbered from 1 and kept until the peer has received them. A
+/// lost frame is resent together with all later frames.
 package struct SendWindow {
     /// The number of the next frame.
     package private(set) var nextSequence: UInt64 = 1
     /// Sent frames that the peer has not received yet, oldest first.
     private var unreceived: [SentFrame] = []
     package private(set) var unreceivedBytes = 0
-    /// Sent frames that the peer has not synced yet. After each frame, the peer has all own records up to `ownThrough`.
+    /// Sent frames that the peer has not synced yet. After each frame, the peer has all of this node's records up to
+    /// `ownThrough`.
     private var unsynced: [(sequence: UInt64, ownThrough: UInt64)] = []
     private var received: UInt64 = 0
     private var durable: UInt64 = 0
     /// How many bytes the peer accepts in addition to those that it has received.
     package var credit: UInt64 = 64 * 1_024
-    /// When `received` last advanced, or when all later frames were last sent again.
+    /// When `received` last advanced, or when the unacknowledged frames were last resent.
     private var lastProgress: MonotonicTime
-    /// When `received` last advanced, or when the first frame after it was sent.
+    /// When `received` last advanced, or when the first unacknowledged frame was sent.
     private var lastReceipt: MonotonicTime
-    /// The peer has synced all own records up to this local sequence number.
+    /// The peer has synced all of this node's records up to this local sequence number.
     package private(set) var ownDurable: UInt64 = 0
 
     package init(at now: MonotonicTime) {
@@ -38,7 +39,7 @@ package struct SendWindow {
     /// Adds a frame.
     ///
     /// - Parameters:
-    ///   - ownThrough: after this frame, the peer has all own records up to this local sequence number.
+    ///   - ownThrough: after this frame, the peer has all of this node's records up to this local sequence number.
     ///   - presence: after this frame, the peer has this version of this node's presence.
     package mutating func append(
         _ body: FrameBody, ownThrough: UInt64, presence: UInt64, at now: MonotonicTime
@@ -57,7 +58,7 @@ package struct SendWindow {
 
     /// Processes the peer's acknowledgements. Ignores impossible values.
     ///
-    /// - Returns: the version of this node's presence that the peer has now; nil if the peer has received no more
+    /// - Returns: the version of this node's presence that the peer has now; nil if the peer has received no new
     ///   frames.
     package mutating func acknowledge(received: UInt64, durable: UInt64, at now: MonotonicTime) -> UInt64? {
         guard received < nextSequence, durable <= received else { return nil }
@@ -86,7 +87,7 @@ package struct SendWindow {
     /// Whether the peer has received every frame.
     package var isReceived: Bool { unreceived.isEmpty }
 
-    /// How long no frame has reached the peer although some were sent.
+    /// How long frames have been outstanding without any reaching the peer.
     package func silence(at now: MonotonicTime) -> Duration { unreceived.isEmpty ? .zero : now - lastReceipt }
 
     /// Whether at least `frames` frames are in flight, and none has reached the peer for this long.
@@ -94,7 +95,7 @@ package struct SendWindow {
         unreceived.count >= frames && silence(at: now) >= time
     }
 
-    /// Whether the peer has received all frames, and the last one at least this long ago.
+    /// Whether the peer has received all frames, and at least `time` has passed since the last one.
     package func isIdle(for time: Duration, at now: MonotonicTime) -> Bool {
         unreceived.isEmpty && now - lastReceipt >= time
     }
@@ -109,7 +110,8 @@ package struct SendWindow {
         return unreceived.prefix(isProbe ? 1 : .max).map { ($0.sequence, $0.body) }
     }
 
-    /// Removes and returns the peer messages that may return to their senders, from frames that may not have arrived.
+    /// Removes and returns the peer messages that may be returned to their senders, from frames that may not have
+    /// arrived.
     package mutating func returnUndeliverable() -> [Envelope] {
         var returned: [Envelope] = []
         for index in unreceived.indices where !unreceived[index].returnable.isEmpty {
@@ -119,15 +121,15 @@ package struct SendWindow {
         return returned
     }
 
-    /// Sets which own records the peer has synced, after the peer has reported its positions again. Frames in flight no
-    /// longer count, because the peer lacks some records before them.
+    /// Sets which of this node's records the peer has synced, after the peer has reported its positions again. Frames
+    /// in flight no longer count, because the peer lacks some of the records that precede those frames.
     package mutating func restart(ownDurable: UInt64) {
         unsynced = unsynced.map { ($0.sequence, 0) }
         self.ownDurable = ownDurable
     }
 
-    /// Notes that there was nothing to send up to a local sequence number. If the peer has synced all frames, this part
-    /// counts as synced too.
+    /// Notes that there was nothing to send up to a local sequence number. If the peer has synced all frames, the
+    /// skipped range counts as synced too.
     package mutating func passedOver(through sequence: UInt64) {
         if unsynced.isEmpty { ownDurable = max(ownDurable, sequence) }
     }
@@ -149,8 +151,8 @@ private struct SentFrame {
         returnable = body.returnable
     }
 
-    /// Removes the peer messages from the body. If the peer has the frame already, it ignores the repeated frame. Otherwise,
-    /// it never sees these peer messages.
+    /// Removes the peer messages from the body. If the peer has the frame already, it ignores the retransmission.
+    /// Otherwise, it never sees these peer messages.
     ///
     /// - Returns: how many bytes shorter the body is.
     mutating func removeEnvelopes() -> Int {

@@ -1,12 +1,12 @@
 import Model
 
-/// Finds the ended runs of which no node will receive more records.
+/// Determines which ended runs (past epochs of a node) are final, so that no node will receive more of their records.
 ///
 /// Each start of a node begins a new run with its own journals, and only that node writes to them. Once all members
 /// have the same records of an ended run, no more can arrive. Then a single cursor entry can represent this run and all
 /// earlier ones.
 package struct EndedRunAgreement {
-    /// The ended runs of which no more records are expected.
+    /// The ended runs from which no more records are expected.
     package private(set) var runs = EndedRuns()
     /// The digest that was last compared, and whether all members agreed on it.
     private var compared: (digest: UInt64, isComplete: Bool)?
@@ -16,8 +16,8 @@ package struct EndedRunAgreement {
     /// What a reachable peer has reported.
     package struct Peer {
         package let node: NodeID
-        /// Whether the peer has reported its current run and supports cursor entries for ended runs. With such an
-        /// entry, an older version would send a client messages that the client already has.
+        /// Whether the peer has reported its current run and supports cursor entries for ended runs. Given such an
+        /// entry, an older version would resend messages that the client already has.
         package let canAgree: Bool
         /// The digest on which the peer agrees with this node, and since when.
         package let agreement: (digest: UInt64, since: MonotonicTime)?
@@ -36,9 +36,10 @@ package struct EndedRunAgreement {
     /// - Parameters:
     ///   - digest: this node's hash of the journals of ended runs.
     ///   - members: all other members in the registry.
-    ///   - isAlone: whether this node must join others and has not met any, so that it does not know what they have.
+    ///   - isAlone: whether this node is configured to join a cluster but has not met a peer yet, and so cannot know
+    ///     which records the peers have.
     ///   - interval: how long all members must have agreed.
-    /// - Returns: whether the peers agree on something new. Then ``update(_:through:)`` must be called.
+    /// - Returns: whether the peers agree on something new. If so, ``update(_:through:)`` must be called.
     package mutating func compare(
         _ digest: UInt64, with peers: [Peer], members: Set<NodeID>, isAlone: Bool, interval: Duration,
         at now: MonotonicTime
@@ -58,7 +59,7 @@ package struct EndedRunAgreement {
         return true
     }
 
-    /// Sets the newest ended run of each node, on which the peers agree.
+    /// Stores, for each node, the newest ended run that the peers agree on.
     ///
     /// - Parameter sequence: the local sequence number up to which these runs are synced on this node.
     /// - Returns: whether ``runs`` has changed.

@@ -5,7 +5,7 @@ import Model
 package struct RecordPulls {
     private struct Pull {
         let holder: NodeID
-        /// When the pull last brought a record, or when it started.
+        /// When the pull last delivered a record, or when it started.
         var lastRecord: MonotonicTime
         var hasBroughtRecords = false
     }
@@ -48,7 +48,7 @@ package struct RecordPulls {
     /// Ends all pulls from a peer, so that other peers are asked.
     package mutating func end(from holder: NodeID) { pulls = pulls.filter { $0.value.holder != holder } }
 
-    /// Ends the pulls that have brought no records for `timeout`.
+    /// Ends the pulls that have delivered no records for `timeout`.
     package mutating func expire(after timeout: Duration, at now: MonotonicTime) {
         pulls = pulls.filter { now - $0.value.lastRecord < timeout }
     }

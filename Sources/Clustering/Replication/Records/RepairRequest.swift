@@ -29,7 +29,7 @@ struct RepairRequest {
         return true
     }
 
-    /// Notes that a node has sent everything that it has of a range.
+    /// Notes that a node has sent all the records that it holds in a range.
     mutating func answered(_ run: AbsentRun, by node: NodeID) {
         for index in pieces.indices.reversed() where pieces[index].range.overlaps(run.from...run.to) {
             guard !pieces[index].refused.contains(node) else { continue }
@@ -41,7 +41,7 @@ struct RepairRequest {
         }
     }
 
-    /// Forgets a node's answers, because the node may have other records now.
+    /// Forgets a node's answers, because the node may have different records now.
     mutating func forgetAnswers(of node: NodeID) {
         for index in pieces.indices { pieces[index].refused.removeAll { $0 == node } }
     }

@@ -8,7 +8,7 @@ package struct RepairRequests {
     private var requests: [RepairRequest] = []
     /// Records that have arrived but were not passed to the log yet.
     private var recovered: [Record] = []
-    /// The range that each peer was asked for, and when it was asked or last sent a record of this range.
+    /// The range requested from each peer, and the time of the request or of the last record received for it.
     private var asked: [NodeID: (run: AbsentRun, at: MonotonicTime)] = [:]
 
     package init() {}
@@ -41,7 +41,7 @@ package struct RepairRequests {
         return true
     }
 
-    /// Notes that a peer has sent everything that it has of a range.
+    /// Notes that a peer has sent all the records that it holds in a range.
     package mutating func answered(_ run: AbsentRun, by peer: NodeID) {
         guard asked[peer]?.run == run else { return }
         asked[peer] = nil
@@ -51,8 +51,8 @@ package struct RepairRequests {
         }
     }
 
-    /// Forgets a peer's request and answers, because its process has changed or its lane was closed. It may have other
-    /// records now.
+    /// Forgets a peer's request and answers, because the peer has restarted or its lane was closed. The peer may have
+    /// different records now.
     package mutating func forget(_ peer: NodeID) {
         asked[peer] = nil
         for index in requests.indices { requests[index].forgetAnswers(of: peer) }
@@ -64,7 +64,8 @@ package struct RepairRequests {
         return recovered
     }
 
-    /// Ends the requests that all possible holders have answered. Reports those that wait only for unreachable nodes.
+    /// Ends the requests that all possible holders have answered. Reports those that are blocked only by unreachable
+    /// nodes.
     ///
     /// - Parameters:
     ///   - holders: all other nodes that may have records; nil if this node does not know which nodes to ask.
@@ -97,7 +98,7 @@ package struct RepairRequests {
     }
 
     /// Returns the next range to request from a peer, and marks it as requested. Returns nil if the peer has not
-    /// answered the last request, or if other peers are being asked for everything that it may have.
+    /// answered the last request, or if every range that it might hold is already being requested from other peers.
     package mutating func next(for peer: NodeID, at now: MonotonicTime) -> AbsentRun? {
         guard asked[peer] == nil else { return nil }
         for request in requests {

@@ -1,6 +1,6 @@
 import Model
 
-/// Finds which of this node's records are on enough nodes to count as `replicated`. This takes a majority of the
+/// Finds which of this node's records are on enough nodes to count as `replicated`. This requires a majority of the
 /// intended replicas, or of the members if there are fewer.
 package struct ReplicatedCount {
     private let replicas: Int
@@ -9,11 +9,11 @@ package struct ReplicatedCount {
     private var members: Int
     /// Nodes that an operator removed. Their copies do not count.
     package private(set) var removed: Set<NodeID> = []
-    /// All own records up to this local sequence number are replicated.
+    /// All of this node's records up to this local sequence number are replicated.
     package private(set) var through: UInt64 = 0
 
     /// - Parameters:
-    ///   - replicas: the intended number of nodes that have a record.
+    ///   - replicas: the intended number of nodes that store each record.
     ///   - minimumMembers: the minimum number of members to assume, whatever the registry says.
     package init(replicas: Int, minimumMembers: Int, members: Int) {
         self.replicas = replicas
@@ -31,7 +31,7 @@ package struct ReplicatedCount {
     ///
     /// - Parameters:
     ///   - own: the local sequence number up to which this node has synced its own records.
-    ///   - peers: the local sequence numbers up to which the peers have synced them.
+    ///   - peers: the local sequence numbers up to which the peers have synced this node's records.
     /// - Returns: the new value of ``through``; nil if it has not changed.
     package mutating func count(own: UInt64, peers: [(node: NodeID, through: UInt64)]) -> UInt64? {
         let peersNeeded = min(replicas, max(members, minimumMembers)) / 2

@@ -1,21 +1,21 @@
 import DequeModule
 import Model
 
-/// Tracks which records this node has synced to disk, and which are waiting.
+/// Tracks which records this node has synced to disk, and which are still pending.
 package struct SyncedRecords {
     /// The last synced position of every journal.
     package private(set) var vector: VersionVector
     /// The last synced local sequence number.
     package private(set) var through: UInt64
     private var unsynced = Deque<(sequence: UInt64, origin: Origin, slot: Slot, position: UInt64, bytes: Int)>()
-    /// The approximate size of the records that wait to be synced, in bytes.
+    /// The approximate size of the unsynced records, in bytes.
     package private(set) var unsyncedBytes = 0
     /// Skipped positions. They take effect when everything up to the local sequence number is synced.
     private var absent: [(sequence: UInt64, run: AbsentRun)] = []
     /// When the disk last synced records, or when it had none to sync.
     private var lastSync = MonotonicTime.zero
 
-    /// Starts with the content of the log at the start of the node.
+    /// Initializes the state from the contents of the log at startup.
     package init(_ vector: VersionVector, through sequence: UInt64) {
         self.vector = vector
         through = sequence
@@ -58,7 +58,7 @@ package struct SyncedRecords {
         absent.removeFirst(passed.count)
     }
 
-    /// Whether records are waiting although the disk has synced nothing for this long.
+    /// Whether records are pending and the disk has synced nothing for at least `time`.
     package func isStalled(for time: Duration, at now: MonotonicTime) -> Bool {
         !unsynced.isEmpty && now - lastSync >= time
     }

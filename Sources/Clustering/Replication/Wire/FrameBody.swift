@@ -9,7 +9,7 @@ package struct FrameBody {
     private let itemLimit: Int
     /// The sizes of the refused items, in bytes.
     package private(set) var refused: [Int] = []
-    /// The peer messages that can be removed until the peer has received the frame.
+    /// The peer messages that can be withdrawn until the peer has received the frame.
     package private(set) var returnable: [SentEnvelope] = []
 
     /// - Parameter frameLimit: the largest frame that the bus carries, in bytes.
@@ -39,8 +39,8 @@ package struct FrameBody {
         returnable.append(SentEnvelope(range: start..<writer.bytes.count, envelope: envelope))
     }
 
-    /// Appends an item. If it is too large for any frame, adds its size to ``refused`` instead. If it is a record, its
-    /// position is then sent as absent, so that the peer can accept the records after it.
+    /// Appends an item. If it is too large for any frame, adds its size to ``refused`` instead. The position of an
+    /// oversized record is sent as absent, so that the peer can accept the records after it.
     package mutating func append(_ item: LaneItem) {
         precondition(!isFull, "an item begins below the target")
         let start = writer.bytes.count

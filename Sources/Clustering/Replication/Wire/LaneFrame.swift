@@ -3,8 +3,8 @@ import Model
 /// A frame of a lane: the unit in which two nodes exchange data over the bus.
 ///
 /// Layout: version u8, sequence varint (0 for a frame that may be lost), `received`, `durable` and `credit` as varints,
-/// then the items. Each item has a kind u8 and its fields. The connection below delivers whole, encrypted frames that
-/// belong to one session between two processes.
+/// then the items. Each item has a kind u8 and its fields. The underlying connection delivers whole, encrypted frames
+/// that belong to one session between two processes.
 package struct LaneFrame: Sendable {
     /// The highest version of the lane format that this build supports. Two nodes agree on a version when they open a
     /// session (``WireVersions``).

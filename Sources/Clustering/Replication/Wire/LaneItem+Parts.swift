@@ -3,9 +3,10 @@ import Model
 // The size of a frame is limited, but lists that a node sends can be longer. So long lists are split into several
 // items. Each part is valid by itself, so peers with any supported version understand it.
 extension LaneItem {
-    /// The approximate size of a part in bytes, for lists that the peer puts together.
+    /// The approximate size of a part in bytes, for lists that the peer reassembles.
     static let partBytes = 32_768
-    /// The same for lists in which each part replaces the previous one. Most of these lists fit into one item.
+    /// The approximate size of a part in bytes, for lists in which each part replaces the previous one. Most of these
+    /// lists fit into one item.
     static let wholeBytes = 1_024 * 1_024
 
     /// The changes that turn version `base` of the sender's interest into `version`. If `base` is 0, they replace
@@ -17,7 +18,7 @@ extension LaneItem {
     ) -> [LaneItem] {
         let changes = removed.map { (filter: $0, isAdded: false) } + added.map { (filter: $0, isAdded: true) }
         let parts = parts(changes, of: partBytes) { $0.filter.text.utf8.count + 2 }
-        // The version before the first filter. Its confirmation confirms no filters.
+        // Earlier parts carry the version from before the change, so confirming them does not confirm any new filter.
         let partial = base == 0 ? LocalInterest.emptyVersion : base
         return parts.enumerated().map { number, part in
             .interest(
@@ -35,7 +36,7 @@ extension LaneItem {
     }
 
     /// The first items of a session. The first part contains the peer's own newest journals, so that the peer knows
-    /// where to continue its push. The peer pulls what it lacks from all parts.
+    /// where to continue its push. The peer uses all parts to decide what to pull.
     static func start(_ vector: VersionVector, epoch: Epoch, to peer: NodeID) -> [LaneItem] {
         let parts = vector.parts(of: wholeBytes, startingWith: peer)
         return [.start(parts[0], epoch: epoch)] + parts.dropFirst().map { .vector($0) }
@@ -48,8 +49,8 @@ extension LaneItem {
 
     /// How many subscribers each topic has.
     ///
-    /// A part that continues the previous one also contains the last topic of that part, with a count of 0. Peers with
-    /// an older build use only the last part.
+    /// A continuation part repeats the last topic of the previous part, with a count of 0. Peers with an older build
+    /// use only the last part.
     static func subscribers(_ counts: [TopicName: UInt64]) -> [LaneItem] {
         let sorted = counts.sorted { $0.key < $1.key }.prefix(maximumSubscribedTopics)
         let parts = parts(sorted, of: wholeBytes) { $0.key.text.utf8.count + 12 }

@@ -26,7 +26,8 @@ package enum LaneItem: Sendable {
     /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out. A count of 0
     /// means that this item continues the previous one.
     case subscribers([TopicName: UInt64])
-    /// The last offsets in the sender's memory topics. All messages up to them were sent or are in its ring buffers.
+    /// The last offsets in the sender's memory topics. All messages up to these offsets were sent or are in the
+    /// sender's ring buffers.
     case highWatermarks([HighWatermark])
     /// Requests the messages after an offset from the receiver's ring buffer.
     case fetch(MemoryPartition, after: UInt64)
@@ -36,18 +37,19 @@ package enum LaneItem: Sendable {
     case fetched(MemoryPartition)
     /// Presence changes on the sender's node since version `base`. Each change increments the version.
     case presence(base: UInt64, [PresenceChange])
-    /// A part of all presence entries of the sender's node. Together, the parts replace what the receiver has.
+    /// One part of the sender's full presence set. Together, the parts replace what the receiver has.
     case presenceSet(version: UInt64, isFirst: Bool, isLast: Bool, [(key: PresenceKey, entry: PresenceEntry)])
     /// A message from one of the sender's event loops to the receiver's event loop with this number. Only event loops
     /// can decode it.
     case peerMessage(loop: Int, [UInt8])
     /// Requests records that the sender had and has lost.
     case repair(AbsentRun)
-    /// Ends the answer to a repair request. Everything that the sender has of this range was sent.
+    /// Ends the answer to a repair request. The sender has sent all the records that it holds in this range.
     case repaired(AbsentRun)
     /// The time on the sender's clock.
     case clock(WallTime)
-    /// Ends a frame whose records no publisher waits for. The receiver may sync them later, together with others.
+    /// Ends a frame and signals that no publisher is waiting for its records. The receiver may batch them into a later
+    /// sync.
     case deferSync
 }
 

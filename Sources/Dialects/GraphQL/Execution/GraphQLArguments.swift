@@ -37,7 +37,7 @@ struct GraphQLArguments {
         }
     }
 
-    /// Returns the members of an input object.
+    /// Returns the fields of an input object.
     func object(_ name: String) -> GraphQLArguments? {
         guard case .object(let members) = value(name) else { return nil }
         return GraphQLArguments(

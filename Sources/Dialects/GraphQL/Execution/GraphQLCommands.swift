@@ -118,9 +118,9 @@ enum GraphQLCommands {
         }
     }
 
-    /// The most entries in `fields`.
+    /// The maximum number of entries in `fields`.
     private static let conditionLimit = 64
-    /// The highest limit in a topic's retention: 2⁵³.
+    /// The largest value allowed for a retention limit: 2⁵³.
     private static let largestRetention: UInt64 = 1 << 53
     /// The longest time to live in milliseconds: 100 years.
     private static let longestLife: UInt64 = 3_155_760_000_000
@@ -155,7 +155,7 @@ extension GraphQLResolved {
 }
 
 extension GraphQLObject {
-    /// Returns one field of a description, or the whole object for the query `topic`.
+    /// Returns one field of a topic's description, or the whole object for the query `topic`.
     fileprivate func detail(_ field: String) throws(GraphQLError) -> GraphQLSource {
         if field == "topic" { return .value(.object(self)) }
         return try resolve(field, GraphQLArguments(values: [:]))

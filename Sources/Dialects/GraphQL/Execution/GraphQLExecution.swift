@@ -4,8 +4,8 @@ import Model
 
 /// Executes a plan (GraphQL October 2021 §6) in rounds.
 ///
-/// Each round resolves the whole request with the replies so far, and returns the commands that are still missing. When
-/// none is missing, the response is complete.
+/// Each round resolves the whole request from the replies received so far, and returns the commands that still need to
+/// run. When no commands remain, the response is complete.
 ///
 /// All fields of a mutation are sent in one round. The core runs their commands in order, so each takes effect before
 /// the next (§6.2.2).
@@ -19,13 +19,13 @@ struct GraphQLExecution: Sendable {
     /// The paths of ``missing``, for fast lookup.
     private var missingPaths: Set<[GraphQLError.PathPart]> = []
     private var bytes = 0
-    /// The error if the response exceeds its size limit. It ends the execution.
+    /// The error that aborts execution when the response exceeds its size limit.
     private var excess: GraphQLError?
 
     /// The core's reply does not match the command.
     static let unexpectedReply = Refusal.internal("the broker sent an unexpected reply")
 
-    /// The most errors in a response. Further ones are left out.
+    /// The maximum number of errors in a response. Additional errors are omitted.
     private static let errorLimit = 100
 
     /// A command whose reply is needed.
@@ -154,7 +154,7 @@ struct GraphQLExecution: Sendable {
         }
     }
 
-    /// Returns a field's value, or `nil` while the core's reply is missing.
+    /// Returns a field's value, or `nil` if the core has not replied yet.
     private mutating func resolve(
         _ field: String, _ arguments: GraphQLCoercion.Values, of object: GraphQLObject,
         at path: [GraphQLError.PathPart], _ fieldPath: [GraphQLError.PathPart]

@@ -4,7 +4,8 @@ struct GraphQLFieldCollection {
     let document: GraphQLDocument
     let variables: GraphQLCoercion.Values
 
-    /// All fields with the same response key. The first has the name and arguments. The selections of all are merged.
+    /// All fields with the same response key. Their selections are merged; the name and arguments come from the first
+    /// field.
     struct Group {
         let key: String
         var fields: [GraphQLDocument.Field]

@@ -1,4 +1,4 @@
-/// The schema in its own types, for introspection (GraphQL October 2021 §4.2).
+/// The objects that describe the schema, for introspection (GraphQL October 2021 §4.2).
 enum GraphQLIntrospection: Sendable {
     case schema
     case type(GraphQLTypeReference)
@@ -93,8 +93,8 @@ enum GraphQLIntrospection: Sendable {
         }
     }
 
-    /// Returns a field that fields, arguments, enum values and directives have in common. Nothing in the schema is
-    /// deprecated.
+    /// Resolves an introspection field, such as `name`, that is common to fields, arguments, enum values and
+    /// directives. Nothing in the schema is deprecated.
     private static func common(_ field: String, _ name: String, _ description: String?) -> GraphQLResolved {
         switch field {
         case "name": .text(name)

@@ -10,7 +10,7 @@ enum GraphQLObject: Sendable {
     case messageEvent(Sequenced)
     case metricsEvent(NodeFigures)
     case presenceEvent(GraphQLPresence)
-    /// A subscription's notice, which has no event. Its field is null.
+    /// A notice sent on a subscription. It carries no event, so the subscription's field is null.
     case notice
     case topic(TopicDefinition)
     case topicDescription(TopicDescription)
@@ -170,7 +170,7 @@ extension GraphQLObject {
         }
     }
 
-    /// Returns a field of a message's position, which messages and receipts have in common.
+    /// Resolves one of the fields that locate a message. Messages and receipts share these fields.
     private static func position(
         _ field: String, _ partition: Partition, _ offset: UInt64, _ time: HybridTime
     ) -> GraphQLResolved {

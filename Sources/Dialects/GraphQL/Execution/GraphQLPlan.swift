@@ -45,7 +45,7 @@ struct GraphQLPlan: Sendable {
     let operation: GraphQLDocument.Operation
     let collection: GraphQLFieldCollection
     let limits: GraphQLLimits
-    /// Identifies plans with equal results: the document, the operation's name and the variables.
+    /// The document, operation name and variables. Plans with the same key produce the same results.
     let key: [UInt8]
 
     /// All errors of an invalid request.

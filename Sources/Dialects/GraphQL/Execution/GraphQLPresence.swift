@@ -1,7 +1,7 @@
 import Broker
 import Model
 
-/// An event of a subscription to a topic's presence.
+/// An event in a presence subscription.
 struct GraphQLPresence: Sendable {
     let topic: TopicName
     /// A value of the schema's enum `PresenceEvent`.
@@ -10,7 +10,7 @@ struct GraphQLPresence: Sendable {
     let members: [PresenceList.Member]?
     let count: Int
 
-    /// Creates the first event: the current members.
+    /// Creates the first event, which lists the current topic members.
     init(_ topic: TopicName, _ list: PresenceList) {
         self.topic = topic
         event = "LIST"

@@ -14,7 +14,7 @@ struct GraphQLValidator {
     private var visited = 0
     private var errors: [GraphQLError] = []
 
-    /// The most errors that are reported.
+    /// The maximum number of errors to report.
     private static let errorLimit = 32
 
     /// Returns the errors in a document.
@@ -159,7 +159,8 @@ struct GraphQLValidator {
         _ spread: inout Set<String>
     ) throws(GraphQLError) {
         for selection in selections {
-            // Fragments count too: a fragment that spreads thousands of others may be used by thousands of fields.
+            // Fragments also count towards the limit: a fragment that spreads thousands of others may be used by
+            // thousands of fields.
             visited += 1
             guard visited <= limits.complexity else {
                 throw GraphQLError(

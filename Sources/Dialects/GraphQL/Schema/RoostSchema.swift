@@ -1,6 +1,6 @@
 /// The GraphQL schema of a node.
 enum RoostSchema {
-    /// The parsed schema, including the types of introspection.
+    /// The parsed schema, including the introspection types.
     static let schema = GraphQLParser.schema(text + introspection)
 
     /// The schema definition, without introspection.
@@ -210,7 +210,7 @@ enum RoostSchema {
 
         """#
 
-    /// The types of introspection (GraphQL October 2021 §4.2), with `specifiedByURL` and `isRepeatable`, which common
+    /// The introspection types (GraphQL October 2021 §4.2), with `specifiedByURL` and `isRepeatable`, which common
     /// tools query.
     private static let introspection = """
         type __Schema {
@@ -279,7 +279,7 @@ enum RoostSchema {
 
         """
 
-    /// The fields `__schema` and `__type`, which the type `Query` has in addition (§4.1).
+    /// The implicit fields of the `Query` type: `__schema` and `__type` (§4.1).
     static let metaFields: [GraphQLType.Field] = [
         GraphQLType.Field(name: "__schema", description: nil, arguments: [], type: .nonNull(.named("__Schema"))),
         GraphQLType.Field(
@@ -294,7 +294,7 @@ enum RoostSchema {
     static let typeName = GraphQLType.Field(
         name: "__typename", description: nil, arguments: [], type: .nonNull(.named("String")))
 
-    /// Returns a field of a type, including those of introspection.
+    /// Looks up a field of a type. Also finds introspection fields.
     static func field(_ name: String, of type: GraphQLType) -> GraphQLType.Field? {
         if name == typeName.name { return typeName }
         if type.name == "Query", let field = metaFields.first(where: { $0.name == name }) { return field }

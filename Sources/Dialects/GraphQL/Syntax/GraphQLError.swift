@@ -5,13 +5,13 @@ import JSON
 struct GraphQLError: Error, Equatable, Sendable {
     /// One sentence for the user.
     let message: String
-    /// The positions in the document; empty if unknown.
+    /// Where the error occurs in the document; empty if unknown.
     var locations: [Location] = []
-    /// The path of the field in the response; empty for errors of the whole request.
+    /// The path of the field in the response; empty for errors that affect the whole request.
     var path: [PathPart] = []
     /// The error code in `extensions`. All protocols share the same codes.
     var code: String
-    /// Further members of `extensions`.
+    /// Additional fields of `extensions`.
     var details: [Detail] = []
 
     /// A position in the document. Lines and columns start at 1, and columns count code points.

@@ -6,7 +6,7 @@ struct GraphQLToken: Equatable {
         case name(String)
         case int(String)
         case float(String)
-        /// A string or block string, without escape sequences and indentation.
+        /// A string or block string, with escape sequences decoded and indentation removed.
         case string(String)
         case end
     }

@@ -19,7 +19,7 @@ package struct BackupListing: Sendable, Equatable {
 }
 
 extension Log {
-    /// The prefix of the hard links. Links left by an earlier run are deleted at the start.
+    /// The name prefix of the hard links. Links left by an earlier process are deleted at startup.
     static let backupPrefix = "backup-"
 
     /// Starts a backup of everything appended so far. All of it is synced and in files that no longer change.

@@ -1,6 +1,6 @@
 import Model
 
-/// The result of checking all files of a log. Nothing is changed.
+/// The result of a read-only check of all files in a log.
 package struct LogCheck: Sendable, Equatable {
     package private(set) var segments = 0
     package private(set) var records = 0

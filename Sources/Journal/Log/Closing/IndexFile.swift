@@ -1,6 +1,6 @@
 import Model
 
-/// The saved indexes of a log after a clean shutdown. With them the next start need not read every record.
+/// The indexes that a log saves on a clean shutdown, so that the next startup need not read every record.
 ///
 /// The file is valid only together with the exact checkpoint and segments that it was written for. It is deleted before
 /// the log changes. If anything is wrong with it, the segments are read instead. It is not synced, because its
@@ -152,7 +152,7 @@ extension Recovery {
         return true
     }
 
-    /// Reads the messages with an id that can still be published twice.
+    /// Reads the messages whose ids are still within the duplicate window.
     private mutating func readRecentIDs() throws(LogError) {
         let oldest = now.map { $0 - log.settings.duplicateWindow }
         guard let start = log.recentIDs.start(since: oldest) else { return }

@@ -1,4 +1,4 @@
-/// The files that the last compaction has written, and whether another one is running.
+/// The files that the last compaction wrote, and whether a compaction is running now.
 package struct CompactionProgress: Sendable {
     /// Whether a ``CompactionTicket`` is being performed. Repairs wait until it is done.
     package private(set) var isRunning = false
@@ -6,7 +6,7 @@ package struct CompactionProgress: Sendable {
     package private(set) var checkpoint: String?
     /// The last local sequence that the newest checkpoint covers.
     package private(set) var checkpointed: UInt64 = 0
-    /// The content of the file with the segments' lengths.
+    /// The content of the segment lengths file.
     var lengths = SegmentLengths()
 
     package init() {}

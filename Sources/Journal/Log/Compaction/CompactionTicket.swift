@@ -1,7 +1,7 @@
 import Model
 
-/// What must be written and synced before segments are deleted and rewritten. Any thread can perform it while the log
-/// is in use.
+/// The writes and syncs that must finish before segments are deleted or replaced. Any thread can perform the ticket
+/// while the log is in use.
 package struct CompactionTicket: Sendable {
     /// The checkpoint to write, and the sync that must come first. Otherwise recovery could truncate records that the
     /// checkpoint counts as appended.

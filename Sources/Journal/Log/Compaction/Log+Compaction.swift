@@ -17,7 +17,7 @@ extension Log {
     /// Starts a compaction: applies the retention limits and returns a ticket if files must be written. The caller
     /// performs the ticket on any thread and passes the outcome to ``completeCompaction(_:)``.
     ///
-    /// On a full disk everything is done at once, and no ticket is returned.
+    /// On a full disk the whole compaction runs in this call, and no ticket is returned.
     package mutating func beginCompaction(
         at now: WallTime
     ) throws(StorageError) -> (done: CompactionSummary, ticket: CompactionTicket?) {
@@ -87,8 +87,8 @@ extension Log {
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
-        // The directory stays marked as dirty. Another sync can finish before this one. It must sync the directory too,
-        // because it reports everything as durable.
+        // Keep the directory marked as dirty. A concurrent sync may finish first and report everything as durable, so
+        // that sync must include the directory too.
         let sync = syncTicket()
         return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.place)).encode())
     }
@@ -173,7 +173,7 @@ extension Log {
 
 // Compaction on a full disk.
 extension Log {
-    /// Deletes and rewrites what it can. Uses the disk reserve for the writes that this needs.
+    /// Deletes and rewrites segments to free space. The required writes may use the disk reserve.
     private mutating func makeRoom() throws(StorageError) -> CompactionSummary {
         try syncNow()
         var done = CompactionSummary()

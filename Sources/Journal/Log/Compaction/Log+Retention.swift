@@ -13,7 +13,7 @@ package struct CompactionSummary: Sendable, Equatable {
 
 extension Log {
     /// Drops the messages that exceed a topic's retention. Drops the oldest by (time, origin) first; in a memory topic,
-    /// the one that arrived first.
+    /// messages are dropped in order of arrival.
     mutating func enforceRetention(on key: TopicGeneration, at now: WallTime) {
         guard let definition = registry.topic(key.name), definition.generation == key.generation,
             definition.kind == .stream, topics[key] != nil

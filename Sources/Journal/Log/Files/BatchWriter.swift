@@ -1,8 +1,8 @@
 import Model
 
-/// Encodes a batch of records and tracks the position of each frame.
+/// Encodes a batch of records and tracks the byte position of each frame.
 struct BatchWriter {
-    /// The place of a frame in the batch.
+    /// The location of a frame in the batch.
     struct Frame {
         let sequence: UInt64
         /// In bytes from the start of the batch.

@@ -21,7 +21,7 @@ package enum CRC32C {
         bytes.withUnsafeBytes { checksum($0) }
     }
 
-    /// The checksum of `bytes`, continued from the checksum of the bytes before them.
+    /// The checksum of `bytes`, continuing from the checksum of the preceding bytes.
     static func checksum(_ bytes: UnsafeRawBufferPointer, after previous: UInt32 = 0) -> UInt32 {
         tables.withUnsafeBufferPointer { tables in
             var value = ~previous

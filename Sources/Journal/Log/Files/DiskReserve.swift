@@ -1,20 +1,21 @@
 import Model
 
-/// Disk space that is reserved for the time when the disk is full.
+/// Disk space set aside for when the disk is full.
 ///
 /// To free space, the log must first write a little: a checkpoint before it deletes segments, the record that deletes a
-/// topic, the identity of a node that starts. These writes may use the reserve; messages may not.
+/// topic, or the node's identity at startup. These writes may use the reserve; messages may not.
 struct DiskReserve: Sendable {
     static let fileName = "reserve.roost"
     private static let draft = fileName + ".part"
     /// A smaller reserve is useless.
     private static let minimum = 4_096
 
-    /// The wanted size in bytes; 0 for no reserve.
+    /// The target size in bytes; 0 for no reserve.
     private var size: Int
-    /// How many bytes the file holds now; less than ``size`` if the disk had no more.
+    /// How many bytes the file holds now; less than ``size`` if the disk ran out of space.
     private var held = 0
-    /// Whether the disk is considered full. It stays so until there is room for the whole reserve and for new messages.
+    /// Whether the disk is considered full. This stays true until there is room for the whole reserve and for new
+    /// messages.
     private(set) var isShort = false
 
     init(size: Int) {
@@ -33,7 +34,7 @@ struct DiskReserve: Sendable {
         return true
     }
 
-    /// Opens the reserve of the previous run, or creates one.
+    /// Opens the existing reserve file, or creates it.
     mutating func open(in storage: any Storage) throws(StorageError) {
         guard size > 0 else { return }
         size = min(size, try storage.diskSize() / 8)
@@ -42,8 +43,8 @@ struct DiskReserve: Sendable {
         try refill(in: storage)
     }
 
-    /// If the disk was full, checks whether there is room again: the whole reserve, and the same amount for messages.
-    /// Until then it reserves what it can get.
+    /// If the disk was full, checks whether there is room again for the whole reserve plus the same amount for
+    /// messages. If not, reserves as much space as is available.
     mutating func refill(in storage: any Storage) throws(StorageError) {
         guard isShort else { return }
         guard size >= Self.minimum else {
@@ -99,12 +100,12 @@ extension Log {
     /// Whether the disk is full. Only records that help to free space should be written then.
     package var isShortOfSpace: Bool { reserve.isShort }
 
-    /// Appends like ``append(_:)``, but may use the disk reserve. For records that are followed by freeing space.
+    /// Appends like ``append(_:)``, but may use the disk reserve. Use it for records that let the log free space.
     package mutating func appendWithReserve(_ batch: [Sequenced]) throws(StorageError) {
         try withReserve { log throws(StorageError) in try log.append(batch) }
     }
 
-    /// Runs a write, and repeats it with the disk reserve freed if the disk is full.
+    /// Runs a write. If the disk is full, releases the disk reserve and retries.
     mutating func withReserve(_ write: (inout Log) throws(StorageError) -> Void) throws(StorageError) {
         do { try write(&self) } catch StorageError.full {
             guard try reserve.release(in: storage) else { throw .full }

@@ -1,6 +1,6 @@
 import Model
 
-/// A place in the log: the first sequence of a segment, and a byte position in its file.
+/// A location in the log: the first sequence of a segment, and a byte position in its file.
 package struct LogLocation: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let segment: UInt64
     package let length: Int
@@ -10,7 +10,7 @@ package struct LogLocation: Hashable, Comparable, Sendable, CustomStringConverti
         self.length = length
     }
 
-    /// The place before every segment.
+    /// The location before every segment.
     package static let start = LogLocation(segment: 0, length: 0)
 
     package static func < (left: LogLocation, right: LogLocation) -> Bool {
@@ -26,7 +26,8 @@ package struct LogLocation: Hashable, Comparable, Sendable, CustomStringConverti
 /// rewritten segment, the number 2⁶⁴ − 1 and the segment's own length replace the end of the previous segment.
 ///
 /// A batch has a header of 36 bytes and then frames. Its header contains a magic number, the length of the frames, the
-/// number of records, the first sequence, the place that was durable when the batch was written, and a CRC.
+/// number of records, the first sequence, the location up to which the log was durable when the batch was written, and
+/// a CRC.
 ///
 /// A frame contains the length of its payload, the CRC of length and payload, and the payload: the local sequence (8
 /// bytes) and the encoded record.
@@ -47,7 +48,7 @@ enum SegmentFormat {
         return UInt64(name.dropFirst(4).dropLast(6), radix: 16).flatMap { $0 < ByteReader.ordinalLimit ? $0 : nil }
     }
 
-    /// The header of a segment that follows one that ends at `previous`.
+    /// The header of a new segment. `previous` is the end of the preceding segment.
     static func header(after previous: LogLocation) -> [UInt8] {
         var header = magic
         header.append(integer: UInt32(version))

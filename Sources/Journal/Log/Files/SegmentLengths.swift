@@ -3,8 +3,8 @@ import Model
 /// The lengths of the closed segments, stored in a small file.
 ///
 /// The file makes missing data visible: a segment that is missing, or shorter than listed, is damaged. Segment headers
-/// cannot show that: the header of a rewritten segment no longer contains the end of the previous segment, and none
-/// lists the segments that exist. Segments that are not listed here are read as they are.
+/// cannot show that: the header of a rewritten segment no longer contains the end of the previous segment, and no
+/// header lists the segments that exist. Segments that are not listed here are read as they are.
 struct SegmentLengths: Equatable, Sendable {
     /// In bytes, by the segment's first sequence.
     var lengths: [UInt64: Int] = [:]
@@ -41,7 +41,8 @@ extension Log {
         segments.all.dropLast().filter { LogLocation(segment: $0.firstSequence, length: $0.size) <= durable }.map(\.number)
     }
 
-    /// Writes the lengths of the closed segments, with the new length of `draft`, before that segment is replaced.
+    /// Writes the lengths of the closed segments, using the new length for `draft`. Call it before replacing that
+    /// segment.
     mutating func writeLengths(with draft: Segment) throws(StorageError) {
         var known = SegmentLengths()
         for number in closedSegments { known.lengths[segments[number].firstSequence] = segments[number].size }

@@ -15,7 +15,7 @@ struct SegmentWalk {
     private let base: Int
     private var position: Int
     private var batchEnd = 0
-    /// The position and total length of a batch that continues after the given bytes; nil for none.
+    /// The file position and total length of a batch that extends past the given bytes; nil if there is no such batch.
     private(set) var unfinished: (position: Int, length: Int)?
 
     /// - Parameters:

@@ -11,7 +11,7 @@ package protocol Storage: AnyObject, Sendable {
     /// Creates an empty file. Throws if the file exists.
     func create(_ name: String) throws(StorageError)
 
-    /// Appends all bytes. After an error the file may contain a part of them; the caller must truncate it.
+    /// Appends all bytes. After an error the file may contain a partial write; the caller must truncate it.
     func append(_ bytes: [UInt8], to name: String) throws(StorageError)
 
     /// Creates a file that occupies `size` bytes on disk. Its content is undefined. Throws if the file exists.
@@ -29,7 +29,7 @@ package protocol Storage: AnyObject, Sendable {
     /// The length of a file in bytes.
     func size(of name: String) throws(StorageError) -> Int
 
-    /// Returns when everything appended to the file before this call survives a power failure.
+    /// Returns once everything appended to the file before this call is durable.
     func sync(_ name: String) throws(StorageError)
 
     /// Truncates a file to `size` bytes.
@@ -37,13 +37,13 @@ package protocol Storage: AnyObject, Sendable {
 
     func remove(_ name: String) throws(StorageError)
 
-    /// Renames a file atomically. Replaces a file that has the new name.
+    /// Renames a file atomically, replacing any existing file with the new name.
     func rename(_ name: String, to newName: String) throws(StorageError)
 
     /// Creates a hard link. The content exists until both names are removed.
     func link(_ name: String, as newName: String) throws(StorageError)
 
-    /// Returns when all files created, renamed or removed before this call survive a power failure in that state.
+    /// Returns once all earlier file creations, renames and removals are durable.
     func syncDirectory() throws(StorageError)
 }
 

@@ -1,8 +1,8 @@
 import Model
 import OrderedCollections
 
-/// Finds the copies of each message in a topic. Copies have the same ``RepeatKey``, and each is within the duplicate
-/// window of the next one in time.
+/// Finds the copies of each message in a topic. Copies have the same ``RepeatKey``, and consecutive copies are at most
+/// one duplicate window apart.
 ///
 /// The result depends only on the copies, not on the order in which they arrive, so all nodes agree. A new copy can
 /// join two groups of copies into one, but never splits a group.
@@ -14,7 +14,7 @@ struct DuplicateIndex: Sendable {
         let offset: UInt64
         let time: HybridTime
         let origin: Origin
-        /// Whether the copy was dropped or is damaged. It is kept only to know what a reader has seen.
+        /// Whether the copy was dropped or is damaged. Such a copy is kept only to determine what a reader has seen.
         var isGone = false
 
         fileprivate var stamp: Stamp { Stamp(time: time, origin: origin) }
@@ -29,9 +29,9 @@ struct DuplicateIndex: Sendable {
     // The keys are hashed with a secret, so clients cannot produce collisions on purpose. The copies of a key are
     // sorted by (time, origin).
     private var groups: [UInt64: [Copy]] = [:]
-    /// The keys that have had only one copy, which are nearly all. They are not in `groups`.
+    /// The keys that have never had more than one copy, which is true of nearly all keys. They are not in `groups`.
     private var singles = SingleCopies()
-    /// The keys of all copies that are not the only one of their message, by local sequence.
+    /// Maps a copy's local sequence to its key, for messages with more than one copy.
     private var several: [UInt64: UInt64] = [:]
 
     /// The number of keys.
@@ -40,9 +40,9 @@ struct DuplicateIndex: Sendable {
     /// The number of keys that use memory. ``prune(where:)`` frees those that are no longer needed.
     var allocatedCount: Int { groups.count + singles.allocatedCount }
 
-    /// Adds a copy. Returns the new flags of all copies of its message; empty if it is the only one.
+    /// Adds a copy. Returns the new flags of all copies of its message; empty if there are no other copies.
     ///
-    /// - Parameter isRetained: returns whether a copy that was the only one so far still exists.
+    /// - Parameter isRetained: returns whether a message's only previous copy still exists.
     mutating func add(
         _ key: UInt64, _ copy: Copy, window: Duration, isRetained: (Copy) -> Bool
     ) -> [FlagUpdate] {
@@ -101,7 +101,7 @@ struct DuplicateIndex: Sendable {
         }
     }
 
-    /// Changes the numbers of the partitions. Removes the copies in partitions without a new number.
+    /// Renumbers the partitions. Removes the copies in partitions that get no new number.
     mutating func renumber(_ numbers: [Int: Int]) {
         singles = singles.compactMap { copy in
             guard let number = numbers[copy.partition] else { return nil }
@@ -123,7 +123,7 @@ struct DuplicateIndex: Sendable {
         }
     }
 
-    /// The range of copies that belong to the same message as the one at `index`.
+    /// The range of copies that belong to the same message as the copy at `index`.
     private static func cluster(around index: Int, in copies: [Copy], _ window: Duration) -> Range<Int> {
         var (low, high) = (index, index + 1)
         while low > 0, copies[low - 1].time.isWithin(window, of: copies[low].time) { low -= 1 }

@@ -20,15 +20,15 @@ struct Entry: Sendable {
         let rawValue: UInt8
         /// The message has other copies.
         static let hasCopies = Flags(rawValue: 1)
-        /// Another copy has an earlier time. History and queue groups use that one.
+        /// Another copy has an earlier time. History and queue groups use that copy.
         static let hiddenFromHistory = Flags(rawValue: 2)
-        /// Another copy arrived earlier on this node. Subscribers receive that one.
+        /// Another copy arrived earlier on this node. Subscribers receive that copy.
         static let hiddenFromSubscribers = Flags(rawValue: 4)
         /// The time to live has passed, and the segment's live bytes no longer include the message.
         static let expired = Flags(rawValue: 8)
         /// The message's bytes are damaged.
         static let damaged = Flags(rawValue: 16)
-        /// A newer version of the row exists. No reader sees this one.
+        /// A newer version of the row exists, so this version is hidden from all readers.
         static let superseded: Flags = [.hiddenFromHistory, .hiddenFromSubscribers, Flags(rawValue: 32)]
     }
 
@@ -36,7 +36,7 @@ struct Entry: Sendable {
 }
 
 extension Entry {
-    /// Creates the entry of a message from the place of its frame.
+    /// Creates the entry of a message from the location of its frame.
     init(_ message: Message, of record: Record, sequence: UInt64, segment: UInt32, position: Int, size: Int) {
         self.init(
             sequence: sequence, time: record.time, offset: message.offset, expiry: message.expiry?.milliseconds ?? .max,
@@ -46,7 +46,7 @@ extension Entry {
 }
 
 extension Entry: Packable {
-    /// The columns by which searches skip blocks.
+    /// The columns that searches use to skip blocks.
     enum Column {
         static let expiry = 4
         static let segment = 5
@@ -69,6 +69,6 @@ extension Entry: Packable {
             flags: Flags(rawValue: UInt8(columns[9])))
     }
 
-    /// Maps times to unsigned numbers in the same order.
+    /// Maps times to unsigned numbers, preserving their order.
     static func column(ofExpiry expiry: Int64) -> UInt64 { UInt64(bitPattern: expiry ^ .min) }
 }

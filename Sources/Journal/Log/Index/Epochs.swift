@@ -23,7 +23,8 @@ package struct Epochs: Sendable {
         if newest[origin.node].map({ $0 < origin.epoch }) ?? true { newest[origin.node] = origin.epoch }
     }
 
-    /// The epochs whose node has a newer one, and whose last record is older than `oldest`. In no particular order.
+    /// The epochs that a newer epoch of the same node has replaced, and whose last record is older than `oldest`. The
+    /// result is unordered.
     package func ended(before oldest: WallTime) -> [Origin] {
         lastTimes.filter { origin, time in
             time.wall.milliseconds < oldest.milliseconds && newest[origin.node].map { origin.epoch < $0 } ?? false

@@ -1,11 +1,12 @@
 import Model
 
-/// Maps times to local sequences, for messages with an id. After a restart, the log reads only from there to find the
-/// messages that can still be published twice.
+/// Maps times to local sequences, for messages with an id. After a restart, the log uses this index to skip to the
+/// messages that are still within the duplicate window.
 struct MessageIDTimeIndex: Sendable {
     /// The time that one mark covers, in milliseconds.
     private static let interval: Int64 = 10_000
-    /// The most marks. This is more than the duplicate window needs, and limits the memory if message times are wrong.
+    /// The maximum number of marks. This is more than the duplicate window needs, and limits the memory if message
+    /// times are wrong.
     private static let limit = 1_024
 
     /// The first local sequence in each interval.
@@ -22,8 +23,8 @@ struct MessageIDTimeIndex: Sendable {
         if marks.count > Self.limit, let oldest = marks.keys.min() { marks[oldest] = nil }
     }
 
-    /// The local sequence at which to start reading for all messages since `time`, or for all if `time` is nil. Returns
-    /// nil if there are none.
+    /// The local sequence from which to read to find all messages since `time`, or all messages if `time` is nil.
+    /// Returns nil if there are no such messages.
     func start(since time: WallTime?) -> UInt64? {
         let oldest = time.map { $0.milliseconds / Self.interval } ?? .min
         return marks.filter { $0.key >= oldest }.values.min()

@@ -38,8 +38,8 @@ struct MessageIndex: Sendable {
     /// Appends a message to the ring buffer and drops the oldest ones over the limit. Returns whether the message is
     /// new, and by how many bytes the ring grew.
     ///
-    /// - Parameter dropped: receives dropped messages that are on disk. They exist if two nodes created the topic at
-    ///   the same time, one on disk and one in memory.
+    /// - Parameter dropped: receives dropped messages that are on disk. A memory topic has such messages if two nodes
+    ///   created the topic at the same time, one on disk and one in memory.
     mutating func appendToRing(
         _ sequenced: Sequenced, _ message: Message, messages: Int, bytes: Int, dropped: inout [Entry]
     ) -> (isNew: Bool, change: Int) {
@@ -108,7 +108,7 @@ struct MessageIndex: Sendable {
         return true
     }
 
-    /// Adds repaired messages of one partition, sorted by offset. Returns the sizes of those that were added.
+    /// Adds repaired messages of one partition, sorted by offset. Returns the sizes of the messages that were added.
     mutating func restore(_ found: [(entry: Entry, message: Message, record: Record)]) -> [Int] {
         guard let first = found.first else { return [] }
         let number = number(of: first.record.partition(of: first.message))
@@ -216,8 +216,8 @@ struct MessageIndex: Sendable {
         return (damaged, whole)
     }
 
-    /// Updates the place of a message after its segment was rewritten, and clears its damage mark. Returns false if the
-    /// message is not retained.
+    /// Updates the location of a message after its segment was rewritten, and clears its damage mark. Returns false if
+    /// the message is not retained.
     @discardableResult
     mutating func move(_ partition: Partition, sequence: UInt64, to position: Int, size: Int) -> Bool {
         guard let number = self.number(known: partition), let index = partitions[number].index(of: sequence) else { return false }
@@ -355,7 +355,7 @@ struct MessageIndex: Sendable {
 
     private var hasMostlyDroppedIDs: Bool { duplicates.allocatedCount > 2 * count + 1_024 }
 
-    /// Forgets the ids of dropped messages once they are the majority.
+    /// Forgets the ids of dropped messages once they outnumber the ids of retained messages.
     mutating func pruneDuplicates() {
         guard hasMostlyDroppedIDs else { return }
         duplicates.prune { [partitions] copy in partitions[copy.partition].index(of: copy.sequence) != nil }

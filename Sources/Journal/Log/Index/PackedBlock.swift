@@ -10,11 +10,11 @@ package protocol Packable: Sendable {
 /// Rows of numbers in frame-of-reference encoding (Goldstein, Ramakrishnan and Shaft, "Compressing Relations and
 /// Indexes", 1998).
 ///
-/// The block stores the lowest number of each column once. A row stores its differences from these numbers, each with
+/// The block stores the lowest number of each column once. A row stores its differences from these minimums, each with
 /// as many bits as the column's largest difference needs. All rows have the same length, so each can be read directly.
 package struct PackedBlock: Sendable {
     private var lowest: Packable.Columns
-    /// The bits of each column, 0 to 64.
+    /// The width of each column in bits, from 0 to 64.
     private var widths = InlineArray<10, UInt8>(repeating: 0)
     private var rowWidth: UInt16 = 0
     private var words: [UInt64] = []

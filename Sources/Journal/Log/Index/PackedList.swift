@@ -1,11 +1,12 @@
 import DequeModule
 
-/// A list that compresses its elements in blocks. Elements that are close to their neighbours need only a few bytes.
+/// A list that compresses its elements in blocks. Elements with values similar to those of their neighbours need only a
+/// few bytes.
 ///
-/// Appending and removing the first element take constant time. Reading an element does too, or logarithmic time after
-/// elements were removed from the middle.
+/// Appending and removing the first element take constant time. Reading an element takes constant time, or logarithmic
+/// time after elements were removed from the middle.
 package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
-    /// The most elements in a block.
+    /// The maximum number of elements in a block.
     private static var blockSize: Int { 128 }
 
     /// Elements are numbered in the order of appending, so removing the first one renumbers nothing.
@@ -69,7 +70,8 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
         return ranges.joined()
     }
 
-    /// Removes the elements at ascending indices. Only their blocks and small neighbours are compressed again.
+    /// Removes the elements at the given indices, which must ascend. Only the affected blocks and small adjacent blocks
+    /// are recompressed.
     package mutating func remove(at indices: [Int]) {
         guard !indices.isEmpty else { return }
         let old = self
@@ -95,7 +97,7 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
 
     /// Moves the tail into blocks, and fills the last block first.
     ///
-    /// - Parameter keepingRest: whether the elements that follow a full block stay in the tail.
+    /// - Parameter keepingRest: whether elements left over after filling a block stay in the tail.
     private mutating func packTail(keepingRest: Bool) {
         guard !tail.isEmpty else { return }
         var rest = tail[...]

@@ -89,7 +89,7 @@ struct PartitionIndex: Sendable {
         lost.insert(contentsOf: rest, at: index)
     }
 
-    /// Raises the head to `offset`, even if no message up to there is retained.
+    /// Raises the head to `offset`, even if no message up to that offset is retained.
     mutating func advanceHead(to offset: UInt64, time: HybridTime) {
         head = max(head, offset)
         lastTime = max(lastTime, time)
@@ -109,7 +109,7 @@ struct PartitionIndex: Sendable {
         return entry
     }
 
-    /// Removes the entries at ascending indices, and returns them.
+    /// Removes and returns the entries at the given indices, which must ascend.
     mutating func remove(at indices: [Int]) -> [Entry] {
         let removed = indices.map { storage[$0] }
         // Entries at the front count as dropped by retention.
@@ -135,8 +135,8 @@ struct PartitionIndex: Sendable {
             }
     }
 
-    /// Binary search: the index of the first entry for which `isAfter` returns true. It must return false for all
-    /// entries before that one.
+    /// Binary search: the index of the first entry for which `isAfter` returns true. `isAfter` must return false for
+    /// all earlier entries.
     func firstIndex(where isAfter: (Entry) -> Bool) -> Int {
         var low = 0
         var high = count
@@ -175,7 +175,7 @@ struct PartitionIndex: Sendable {
 extension PartitionIndex {
     /// Encodes the partition. ``init(from:segments:)`` reads it.
     ///
-    /// - Parameter segments: maps each segment's number in this run to its number in the file.
+    /// - Parameter segments: maps each segment's in-memory number to its number in the file.
     func encode(into writer: inout ByteWriter, segments: [UInt32: UInt32]) {
         writer.origin(partition.origin)
         writer.varint(UInt64(partition.generation))

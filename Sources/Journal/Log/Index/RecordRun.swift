@@ -1,7 +1,7 @@
 import DequeModule
 import Model
 
-/// Records in ascending local sequence. Old ones can be removed from the front.
+/// Records ordered by local sequence. The oldest can be removed from the front.
 struct RecordRun: Sendable {
     /// The approximate memory of one record in bytes, without its payload.
     static let overhead = 256

@@ -1,6 +1,6 @@
 import DequeModule
 
-/// The memory that the ring buffers of all memory topics use together, and the order in which their messages arrived.
+/// The total memory used by the ring buffers of all memory topics, and the arrival order of their messages.
 package struct RingUsage: Sendable {
     /// A message in a ring buffer. The message may have been dropped since.
     package struct Arrival: Sendable, Equatable {
@@ -18,7 +18,7 @@ package struct RingUsage: Sendable {
     /// Adds a message to the end.
     ///
     /// - Parameter change: by how many bytes the topic's ring buffer grew. It is negative if the ring buffer dropped
-    ///   larger messages for this one.
+    ///   larger messages to make room.
     package mutating func append(_ key: TopicGeneration, sequence: UInt64, change: Int) {
         bytes += change
         arrivals.append(Arrival(key: key, sequence: sequence))
@@ -30,8 +30,8 @@ package struct RingUsage: Sendable {
     /// Removes and returns the oldest arrival if the ring buffers use more than `limit` bytes.
     package mutating func popOldest(over limit: Int) -> Arrival? { bytes > limit ? arrivals.popFirst() : nil }
 
-    /// Whether most arrivals are of dropped messages. Then ``removeDropped(isKept:)`` must be called, so that the list
-    /// stays bounded.
+    /// Whether most arrivals refer to dropped messages. If so, ``removeDropped(isKept:)`` must be called, so that the
+    /// list stays bounded.
     package var isMostlyDropped: Bool { arrivals.count > 1_024 && arrivals.count * RecordRun.overhead > 2 * bytes }
 
     /// Removes the arrivals of dropped messages.

@@ -1,11 +1,11 @@
 import Model
 
-/// The place of the newest version of each row in a table.
+/// The location of the newest version of each row in a table.
 ///
-/// Readers no longer see a version as soon as a newer one arrives. But the old version is kept until the newer one is
-/// durable, because a power failure could lose the newer one.
+/// A new version of a row hides the old version from readers immediately. But the old version is kept until the new
+/// version is durable, because a power failure could lose the new version.
 struct RowIndex: Sendable {
-    /// The place of one version of a row.
+    /// The location of one version of a row.
     struct Place: Sendable {
         var partition: Int
         let sequence: UInt64
@@ -25,11 +25,11 @@ struct RowIndex: Sendable {
     /// The newest version of every row, including deleted rows.
     var heads: [String: RowHead] { rows.mapValues(\.head) }
 
-    /// The place of a row's newest version; nil if the row does not exist.
+    /// The location of a row's newest version; nil if the row does not exist.
     func place(of key: String) -> Place? { rows[key].flatMap { $0.head.isDeleted ? nil : $0.place } }
 
-    /// Adds a version of a row. Returns the place of the version that is now superseded: the previous one, or the added
-    /// one if it is older.
+    /// Adds a version of a row. Returns the location of the version that is now superseded: the older of the previous
+    /// and the added version.
     mutating func merge(_ head: RowHead, key: String, at place: Place) -> Place? {
         guard let known = rows.updateValue(Row(head: head, place: place), forKey: key) else { return nil }
         if known.head.rank < head.rank {
@@ -42,7 +42,7 @@ struct RowIndex: Sendable {
     }
 
     /// Returns the old versions that can be dropped because their replacement is durable, and forgets them. Returns
-    /// nothing while there are only a few.
+    /// nothing until enough old versions have accumulated.
     mutating func removeSuperseded(durable through: UInt64, of count: Int) -> [Place] {
         guard superseded.count * 16 > count else { return [] }
         let ready = superseded.filter { $0.value.by <= through }
@@ -55,7 +55,7 @@ struct RowIndex: Sendable {
         superseded[sequence].map { $0.by <= through } ?? false
     }
 
-    /// Changes the numbers of the partitions. Removes rows in partitions without a new number.
+    /// Renumbers the partitions. Removes the rows in partitions that get no new number.
     mutating func renumber(_ numbers: [Int: Int]) {
         for (key, row) in rows {
             if let number = numbers[row.place.partition] { rows[key]!.place.partition = number } else { rows[key] = nil }

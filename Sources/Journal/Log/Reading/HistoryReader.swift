@@ -6,7 +6,7 @@ struct HistoryReader {
     private let start: Cursor?
     private let now: WallTime
     private var limits: PageLimits
-    /// The index of the next message in each partition. When reading backward, it is one higher.
+    /// The index of the next message in each partition. When reading backward, the stored value is that index plus one.
     private var next: [Int]
     private let end: [Int]
     private var begin: [Int] = []
@@ -42,7 +42,7 @@ struct HistoryReader {
         with reader: inout RecordReader, damaged: inout [(partition: Int, sequence: UInt64)]
     ) throws(StorageError) -> TopicPage {
         page.cursor = start ?? Cursor()
-        // When reading backward, one more message than needed is looked up, to know whether there are more.
+        // When reading backward, look up one extra message to find out whether more remain.
         while let number = start == nil ? newest() : oldest() {
             let entry = topic.partitions[number][start == nil ? next[number] - 1 : next[number]]
             if isShown(entry) {
@@ -68,7 +68,7 @@ struct HistoryReader {
             next = end
         }
         for (number, partition) in topic.partitions.enumerated() {
-            // If nothing retained follows in the partition, the reader has reached its head.
+            // If no retained message follows, the reader has reached the partition's head.
             let isAtEnd = next[number] == partition.count
             page.cursor.advance(partition.partition, to: isAtEnd ? partition.head : partition[next[number]].offset - 1)
         }
@@ -80,7 +80,7 @@ struct HistoryReader {
             Gap(partition: topic.partitions[number].partition, from: entry.offset, to: entry.offset, reason: .lost))
     }
 
-    /// Reports the offsets among the returned messages that were lost because of damage.
+    /// Reports the offsets within the returned range that were lost to damage.
     private mutating func reportLostRanges() {
         for (number, partition) in topic.partitions.enumerated() where !partition.lost.isEmpty {
             let (low, high) = start == nil ? (next[number], end[number]) : (begin[number], next[number])

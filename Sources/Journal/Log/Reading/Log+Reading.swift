@@ -15,7 +15,7 @@ extension Log {
         let key = TopicGeneration(name: read.topic, generation: read.generation)
         guard !isAhead(read) else { return nil }
         enforceRetention(on: key, at: now)
-        // A local copy is changed while the page is read, so that newly found damage is stored once at the end.
+        // Work on a local copy while reading the page, so that newly found damage is stored once at the end.
         var topic = topics[key] ?? MessageIndex(deduplication: deduplication)
         var page: TopicPage
         var damaged: [(partition: Int, sequence: UInt64)] = []
@@ -85,7 +85,7 @@ extension Log {
             guard partition.generation == generation, topic.number(known: partition) == nil,
                 let epoch = epochs.forgotten[partition.origin.node]
             else { return false }
-            // A reader that has seen all of the last forgotten run has missed nothing.
+            // A reader that has seen all of the last forgotten epoch has missed nothing.
             if offset == Cursor.completeOffset { return partition.origin.epoch < epoch }
             return partition.origin.epoch <= epoch && vector.positions(of: partition.origin).isEmpty
         }.map(\.partition)

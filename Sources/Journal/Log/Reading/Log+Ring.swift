@@ -1,8 +1,8 @@
 import Model
 
 extension Log {
-    /// Returns a partition's records from a memory topic, and the offsets in between that are no longer there. The
-    /// answer is empty if nothing follows.
+    /// Returns a partition's records from a memory topic, and the offsets between them that are no longer retained. The
+    /// result is empty if there is nothing newer.
     package func ring(_ read: RingRead) -> RingChunk { RingChunk(place: read.place, items: items(for: read)) }
 
     private func items(for read: RingRead) -> [RingChunk.Item] {

@@ -1,6 +1,6 @@
 import Model
 
-/// Reads messages at the places that ``Log/survey(_:at:)`` returned. Can be used on any thread.
+/// Reads messages at the locations that ``Log/survey(_:at:)`` returned. Can be used on any thread.
 package struct MessageReader {
     private let storage: any Storage
     private var window: [UInt8] = []
@@ -15,7 +15,7 @@ package struct MessageReader {
     }
 
     /// Passes a message's bytes and the ranges of its fields to `body`. Returns false if the message is no longer at
-    /// this place, because its segment was deleted or rewritten.
+    /// this location, because its segment was deleted or rewritten.
     package mutating func read(
         _ place: MessageLocation, in page: SurveyPage, _ body: (UnsafeRawBufferPointer, MessageSlices) -> Void
     ) -> Bool {

@@ -9,7 +9,7 @@ struct RecordReader {
     private var windowSegment: UInt32 = 0
     private var windowCount = 0
 
-    /// Whether this read has used its share of disk access: 32 windows, or 4 MiB.
+    /// Whether this read has used its disk read budget: 32 windows, or 4 MiB.
     var isExhausted: Bool { windowCount >= 32 }
 
     /// How many bytes are read from disk at once.

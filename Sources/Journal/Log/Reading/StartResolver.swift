@@ -1,6 +1,6 @@
 import Model
 
-/// Converts a reader's start into a cursor.
+/// Converts a reader's starting point into a cursor.
 struct StartResolver {
     let topic: MessageIndex
     let now: WallTime
@@ -37,7 +37,7 @@ struct StartResolver {
     /// The last offset that this node knows in a partition.
     ///
     /// In a table, a cursor must not be ahead of this node. The reader may have seen newer versions of rows on another
-    /// node, but this node shows it the older versions that it has. When the newer ones arrive here, the reader must
+    /// node, but this node can serve only the older versions. When the newer versions arrive here, the reader must
     /// receive them again.
     private func head(of partition: Partition) -> UInt64 {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
@@ -68,13 +68,13 @@ struct StartResolver {
         Stamp(time: topic.partitions[number][index].time, origin: topic.partitions[number].partition.origin)
     }
 
-    /// Moves a cursor past the dropped messages before each partition's next retained one. Other generations are
-    /// removed.
+    /// Advances a cursor past dropped messages, up to the next retained message in each partition. Removes the cursor's
+    /// entries for other generations.
     private func advanced(_ cursor: Cursor) -> TopicPage {
         var page = TopicPage()
         if isTable {
-            // One entry for many runs would also cover messages that this node does not have yet. Use one entry for
-            // each run.
+            // A single cursor entry for many epochs would also cover messages that this node does not have yet, so use
+            // one entry per epoch.
             for (partition, offset) in cursor.offsets where partition.generation == generation {
                 page.cursor.advance(partition, to: min(offset, head(of: partition)))
             }

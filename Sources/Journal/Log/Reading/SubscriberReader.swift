@@ -1,6 +1,6 @@
 import Model
 
-/// Reads the messages that a subscriber has not seen, in local sequence.
+/// Reads the messages that a subscriber has not seen, ordered by local sequence.
 struct SubscriberReader {
     private let topic: MessageIndex
     private let now: WallTime

@@ -1,18 +1,18 @@
 import Model
 
-/// A request for the places of a topic's messages on disk. The caller reads the messages itself, outside the log's
+/// A request for the locations of a topic's messages on disk. The caller reads the messages itself, outside the log's
 /// thread.
 package struct SurveyRead: Sendable {
     package let topic: TopicName
     package let generation: UInt32
     /// Only messages after this cursor.
     package let cursor: Cursor
-    /// Only messages that this node had sequenced by then. The answer waits until all of them are appended.
+    /// Only messages up to this local sequence. The reply waits until all of them are appended.
     package let through: UInt64
-    /// Only messages from this time on, and up to this time.
+    /// Only messages with a time between `from` and `until`.
     package let from: WallTime?
     package let until: WallTime?
-    /// The most messages to return.
+    /// The maximum number of messages to return.
     package let limit: Int
 
     package init(
@@ -29,19 +29,19 @@ package struct SurveyRead: Sendable {
     }
 }
 
-/// The places of a topic's next messages, ordered by (time, origin). Expired, duplicate and damaged messages are left
-/// out.
+/// The locations of a topic's next messages, ordered by (time, origin). Expired, duplicate and damaged messages are
+/// left out.
 package struct SurveyPage: Sendable {
     package var places: [MessageLocation] = []
-    /// The partitions and files that the places refer to by number.
+    /// The partitions and files that the locations refer to by number.
     package var partitions: [Partition] = []
     package var files: [String] = []
-    /// For a memory topic, the records themselves, one for each place. Empty for a topic on disk.
+    /// For a memory topic, the records themselves, one for each location. Empty for a topic on disk.
     package var records: [Record] = []
     /// The cursor after the last returned message.
     package var cursor: Cursor
     package var isAtEnd = false
-    /// The number of all messages in the topic.
+    /// The total number of messages in the topic.
     package var total = 0
 
     /// Creates an empty page.
@@ -50,7 +50,7 @@ package struct SurveyPage: Sendable {
     }
 }
 
-/// The place of one message on disk.
+/// The location of one message on disk.
 package struct MessageLocation: Sendable {
     package let sequence: UInt64
     package let time: HybridTime
@@ -63,7 +63,7 @@ package struct MessageLocation: Sendable {
 }
 
 extension Log {
-    /// Returns the places of a topic's messages. Returns nil if the answer must wait until more is appended.
+    /// Returns the locations of a topic's messages. Returns nil if the answer must wait until more is appended.
     package mutating func survey(_ read: SurveyRead, at now: WallTime) -> SurveyPage? {
         guard appendedThrough >= read.through else { return nil }
         let key = TopicGeneration(name: read.topic, generation: read.generation)

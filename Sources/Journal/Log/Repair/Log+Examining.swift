@@ -1,9 +1,10 @@
 import Model
 
 extension Log {
-    /// Enables repairs. Returns the damage that recovery found and the positions that may have been there.
+    /// Enables repairs. Returns the damage that recovery found and the journal positions that the damaged parts may
+    /// have held.
     ///
-    /// From now on, reads wait for records that may be repaired, and peers are not told that these are absent.
+    /// From now on, reads wait for records that may be repaired, and peers are not told that those records are absent.
     package mutating func beginRepairs() throws(StorageError) -> FoundDamage {
         repairs.isEnabled = true
         var found = FoundDamage()
@@ -25,22 +26,22 @@ extension Log {
     /// Whether a read found damage that has not been examined yet.
     package var hasSuspects: Bool { repairs.isEnabled && !repairs.suspects.isEmpty }
 
-    /// Increases whenever a read that waits for a repair may be able to continue.
+    /// Increases whenever a read blocked by a pending repair may be able to continue.
     package var repairVersion: UInt64 { repairs.version }
 
     package var repairCounters: RepairCounters { repairs.counters }
 
-    /// The number of position runs that may still be repaired.
+    /// The number of journal position ranges that may still be repaired.
     package var pendingRepairs: Int {
         repairs.damaged.values.reduce(0) { $0 + $1.missingRuns.count { $0.state != .settled } }
     }
 
-    /// Marks a segment for examination because a read found wrong bytes in it.
+    /// Marks a segment for examination because a read found corrupt data in it.
     mutating func markSuspect(_ number: UInt32) {
         if segments.contains(number) { repairs.suspects.insert(number) }
     }
 
-    /// Reads a whole segment and finds its damaged parts and the positions that may have been there.
+    /// Reads a whole segment and finds its damaged parts and the journal positions that they may have held.
     private mutating func examine(_ number: UInt32, into found: inout FoundDamage) throws(StorageError) {
         let segment = segments[number]
         var parts: [Repairs.Part] = []

@@ -8,7 +8,7 @@ package struct RepairSummary: Sendable, Equatable {
 }
 
 extension Log {
-    /// Keeps records that a peer returned. They are written once every request for their segment is answered.
+    /// Buffers records that a peer returned. They are written once every request for their segment is answered.
     package mutating func repair(_ records: [Record]) {
         for record in records {
             guard let number = segment(wanting: record, after: 0, isOpen: true) else { continue }
@@ -25,14 +25,16 @@ extension Log {
 
     private mutating func addFound(_ record: Record, for number: UInt32) {
         let cost = RecordRun.cost(of: record)
-        // Limits what a peer can make this node keep: the damaged parts cannot have held much more than their own size.
+        // Limit how much data a peer can make this node buffer: the damaged parts cannot have held much more than their
+        // own size.
         let room = repairs.damaged[number]!.parts.reduce(Segment.markInterval) { $0 + 8 * $1.range.count }
         guard repairs.damaged[number]!.foundBytes + cost <= room else { return }
         repairs.damaged[number]!.found.append(record)
         repairs.damaged[number]!.foundBytes += cost
     }
 
-    /// The damaged segment that contained a record. If that is unknown, the first one that may have contained it.
+    /// The damaged segment that contained a record. If that is unknown, the first segment that may have contained the
+    /// record.
     private func segment(wanting record: Record, after last: UInt32, isOpen: Bool) -> UInt32? {
         if let entry = damagedEntry(of: record) { return repairs.damaged[entry.segment] == nil ? nil : entry.segment }
         return repairs.damaged.keys.sorted().first { number in
@@ -51,7 +53,7 @@ extension Log {
         return entry.flags.contains(.damaged) ? entry : nil
     }
 
-    /// Stores the peers' answer for a run of positions that this node asked for.
+    /// Stores the peers' answer for a range of journal positions that this node asked for.
     package mutating func resolve(_ run: AbsentRun, _ outcome: RepairOutcome) {
         for number in repairs.damaged.keys.sorted() {
             for index in repairs.damaged[number]!.missingRuns.indices
@@ -62,10 +64,10 @@ extension Log {
         repairs.version += 1
     }
 
-    /// Repairs one segment for which all requests are answered. Returns nil if there is none, and while a compaction is
-    /// running.
+    /// Repairs one segment for which all requests are answered. Returns nil if there is no such segment, or if a
+    /// compaction is running.
     ///
-    /// If it is the active segment, it is closed first.
+    /// The active segment is closed before it is repaired.
     package mutating func writeRepairs() throws(StorageError) -> RepairSummary? {
         if let failure { throw failure }
         guard !compaction.isRunning else { return nil }
@@ -79,7 +81,7 @@ extension Log {
         // Waiting reads can continue: they find the repaired records or a permanent gap.
         defer { repairs.version += 1 }
         if number == segments.order.last { try endSegment() }
-        // The next segment's header contains the old end of this one. Without a checkpoint, recovery could conclude
+        // The next segment's header contains the old end of this segment. Without a checkpoint, recovery could conclude
         // that the next segment was never synced.
         try writeCheckpoint()
         return try insert(repairs.damaged[number]!, into: number)
@@ -148,10 +150,10 @@ extension Log {
             .map(\.element)
     }
 
-    /// Assigns local sequences to recovered records: the original one if the index still has it, otherwise a free one
-    /// in a damaged part that may have contained the record.
+    /// Assigns local sequences to recovered records. A record gets its original sequence if the index still has it.
+    /// Otherwise it gets an unused sequence in a damaged part that may have contained the record.
     ///
-    /// Records that do not fit may belong to a later damaged segment that misses the same positions.
+    /// Records that do not fit may belong to a later damaged segment that is missing the same journal positions.
     private func place(
         _ damage: Repairs.Damage, in segment: Segment
     ) -> (placed: [(sequence: UInt64, record: Record)], left: [Record]) {
@@ -164,7 +166,8 @@ extension Log {
                 let entry = topics[TopicGeneration(name: message.topic, generation: message.generation)]?.entry(
                     of: record.partition(of: message), offset: message.offset)
             {
-                // A message with an undamaged entry is not lost. One with a damaged entry goes back to its old place.
+                // A message with an undamaged entry is not lost. A message with a damaged entry returns to its original
+                // location.
                 guard entry.flags.contains(.damaged) else { continue }
                 guard entry.segment == segment.number else {
                     elsewhere.append(record)
@@ -179,7 +182,8 @@ extension Log {
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
         for (index, part) in damage.parts.enumerated() {
             var next = part.after + 1
-            // Place the records with the earliest limit first, so that all of them fit if that is possible.
+            // Start with the records whose last possible location comes earliest, so that all records fit whenever
+            // possible.
             let here = waiting.indices.filter { waiting[$0].parts.contains(index) }.sorted { left, right in
                 (waiting[left].last, left) < (waiting[right].last, right)
             }
@@ -200,7 +204,7 @@ extension Log {
         return (placed.sorted { $0.sequence < $1.sequence }, elsewhere + waiting.filter { $0.last.segment > segment.number }.map(\.record))
     }
 
-    /// The last place that may have contained a record.
+    /// The last location that may have contained a record.
     private func lastPlace(for record: Record, after limit: LastPlace) -> LastPlace {
         var last = limit
         for (number, damage) in repairs.damaged where number > last.segment {

@@ -2,8 +2,8 @@ import Model
 
 /// The damage in the log, and the records received to repair it.
 ///
-/// The log finds damage and the positions that may have been there. Its owner asks other members for them and reports
-/// the result. Until then, reads wait and peers are not told that the records are absent.
+/// The log finds damage and the journal positions that may be affected. Its owner requests those records from peers and
+/// reports the result. Until then, reads wait and peers are not told that the records are absent.
 struct Repairs: Sendable {
     /// The damage in one segment.
     struct Damage: Sendable {
@@ -24,13 +24,13 @@ struct Repairs: Sendable {
     /// Positions of one journal that damaged parts may have contained.
     struct MissingRun: Sendable {
         let run: AbsentRun
-        /// The first and last damaged part that may have contained them.
+        /// The first and last damaged part that may have contained these positions.
         let parts: ClosedRange<Int>
         var state = State.wanted
     }
 
     enum State: Sendable {
-        /// Other members are being asked.
+        /// The records are being requested from peers.
         case wanted
         /// No reachable member has the records, but an unreachable one may.
         case unavailable
@@ -42,7 +42,7 @@ struct Repairs: Sendable {
     var damaged: [UInt32: Damage] = [:]
     /// Segments in which a read found damage and that must be examined.
     var suspects: Set<UInt32> = []
-    /// Whether an owner handles repairs. If not, damaged records are treated as lost.
+    /// Whether the log's owner handles repairs. If not, damaged records are treated as lost.
     var isEnabled = false
     /// Increases whenever a waiting read may be able to continue.
     var version: UInt64 = 0
@@ -90,7 +90,7 @@ package struct RepairCounters: Sendable, Equatable {
 package struct FoundDamage: Sendable {
     /// Newly found damaged parts.
     package var holes: [LogHole] = []
-    /// The positions that may have been there. Other members must be asked for them.
+    /// The journal positions that the damaged parts may have held. They must be requested from peers.
     package var wanted: [AbsentRun] = []
 
     package init() {}

@@ -18,7 +18,7 @@ package struct ScrubStep: Sendable, Equatable {
 }
 
 extension Log {
-    /// About how many bytes one step checks. A longer batch is checked as a whole.
+    /// Roughly how many bytes one step checks. A longer batch is checked as a whole.
     package static let scrubStep = 512 << 10
 
     /// Verifies the checksums of the next part of the closed segments. Reads from the disk, not from the page cache.

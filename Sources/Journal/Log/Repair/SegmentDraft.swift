@@ -1,8 +1,8 @@
 import Model
 
-/// Builds the new content of a segment that is rewritten, from the records to keep and the recovered ones.
+/// Builds the new content of a segment that is rewritten, from the records to keep and the recovered records.
 struct SegmentDraft {
-    /// The place of a message in the new file.
+    /// The location of a message in the new file.
     struct Place {
         let topic: TopicGeneration
         let partition: Partition
@@ -30,14 +30,14 @@ struct SegmentDraft {
         file.reserveCapacity(segment.size)
     }
 
-    /// Appends a record. Records must come in ascending local sequence.
+    /// Appends a record. Records must come in local sequence order.
     mutating func append(_ record: Record, encoded: ArraySlice<UInt8>, sequence: UInt64) {
         writer.append(encoded: encoded, sequence: sequence)
         kept.append(record)
         if writer.length >= Segment.markInterval { flush() }
     }
 
-    /// Marks a place where records are still missing.
+    /// Marks a location where records are still missing.
     mutating func leaveHole() {
         flush()
         segment.holes.append(file.count..<file.count + Self.void.count)

@@ -1,16 +1,17 @@
 import Model
 
-/// One part of a segment that is read at once, with the batches and frames in it.
+/// A part of a segment that is fetched in a single read, with its batches and frames.
 struct SegmentStep {
     /// The bytes that were read. Record ranges in ``found`` refer to them.
     let bytes: [UInt8]
     /// The elements in file order. A batch that continues after these bytes is not reported as damage.
     private(set) var found: [SegmentWalk.Found] = []
-    /// Where the next step must start and how many bytes it must read. `next` is the segment's size at the end.
+    /// Where the next step must start and how many bytes it must read. After the last step, `next` equals the segment's
+    /// size.
     private(set) var next: Int
     private(set) var length = RecordReader.windowSize
 
-    /// Reads a part of a segment. `position` must be the start of a batch or of damage.
+    /// Reads a part of a segment. `position` must be the start of a batch or of a damaged range.
     ///
     /// - Parameter isAfresh: whether to read from the disk instead of the page cache.
     init(

@@ -33,8 +33,8 @@ final class AdmissionControl: Sendable {
         return nil
     }
 
-    /// Decides whether an upgrade is allowed. If a proxy forwarded the connection, it also counts for the client's own
-    /// address until it closes.
+    /// Decides whether an upgrade is allowed. If a proxy forwarded the connection, the connection also counts against
+    /// the client's address until it closes.
     ///
     /// - Returns: the reason for a refusal and how long the client should wait before it retries; nil if the upgrade is
     ///   allowed.
@@ -60,7 +60,7 @@ final class AdmissionControl: Sendable {
         return delay.map { (.rate, $0) }
     }
 
-    /// Counts a connection for the address that a proxy reported. Returns false if the address is at its limit.
+    /// Counts a connection against the address that a proxy reported. Returns false if the address is at its limit.
     private func admit(_ address: NetworkAddress?, _ limit: Int, _ channel: any Channel) -> Bool {
         guard let address, !settings.exemptAddresses.contains(where: { $0.contains(address) }) else { return true }
         let counted = address.subscriber
@@ -76,7 +76,7 @@ final class AdmissionControl: Sendable {
         settings.trustedProxies.contains { $0.contains(address) }
     }
 
-    /// The addresses of proxies are not limited, but those of their clients are.
+    /// The per-address limit applies to a proxy's clients, not to the proxy itself.
     private func isCounted(_ address: NetworkAddress) -> Bool {
         settings.connectionsPerAddress != nil && !isProxy(address)
             && !settings.exemptAddresses.contains { $0.contains(address) }

@@ -1,6 +1,6 @@
 import Synchronization
 
-/// Counts the open connections of the node and of each limited address.
+/// Counts open connections, in total and for each address that has a limit.
 final class ConnectionCounter: Sendable {
     private let open = Atomic<Int>(0)
     private let addresses = Mutex<[NetworkAddress: Int]>([:])
@@ -8,7 +8,7 @@ final class ConnectionCounter: Sendable {
     /// Number of open connections.
     var total: Int { open.load(ordering: .relaxed) }
 
-    /// Number of open connections of an address.
+    /// Number of open connections from an address.
     func count(of address: NetworkAddress) -> Int { addresses.withLock { $0[address] ?? 0 } }
 
     /// Counts a new connection. Returns the new total.
@@ -16,7 +16,7 @@ final class ConnectionCounter: Sendable {
 
     func leave() { open.subtract(1, ordering: .relaxed) }
 
-    /// Counts a new connection of an address. Returns the new number for this address.
+    /// Counts a new connection from an address. Returns the new count for that address.
     func enter(_ address: NetworkAddress) -> Int {
         addresses.withLock { addresses in
             addresses[address, default: 0] += 1
@@ -32,9 +32,9 @@ final class ConnectionCounter: Sendable {
     }
 }
 
-/// The right to have a connection, counted by a ``ConnectionCounter``.
+/// A permit for an open connection, counted by a ``ConnectionCounter``.
 ///
-/// Connections without an address limit share one permit, so they need no memory for it.
+/// Connections without an address limit share one permit, which saves an allocation per connection.
 final class ConnectionPermit: Sendable {
     private let counter: ConnectionCounter
     private let address: NetworkAddress?

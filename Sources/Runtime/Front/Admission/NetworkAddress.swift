@@ -60,15 +60,15 @@ package struct NetworkAddress: Hashable, Sendable, CustomStringConvertible {
 
     var isIPv4: Bool { high == 0 && low >> 32 == 0xFFFF }
 
-    /// The unit to which address limits apply: an IPv4 address or an IPv6 /64 network, the smallest that a customer
-    /// normally has.
+    /// The unit to which address limits apply: an IPv4 address or an IPv6 /64 network, which is normally the smallest
+    /// block assigned to a customer.
     var subscriber: NetworkAddress { isIPv4 ? self : NetworkAddress(high: high, low: 0) }
 }
 
 /// A range of addresses such as `10.0.0.0/8` or `2001:db8::/32`, or a single address.
 package struct AddressBlock: Hashable, Sendable {
     private let base: NetworkAddress
-    /// Length of the prefix, in bits of 128.
+    /// Prefix length in bits, relative to the 128-bit address.
     private let bits: Int
 
     /// Parses an address with an optional prefix length. Returns nil for anything else.

@@ -24,7 +24,8 @@ package struct UpgradeRateLimiter: Sendable {
         if bucket.tryAcquire(at: now) { return nil }
         promised = max(promised, now) + interval
         if promised - now > Self.longestDelay {
-            // More clients wait than the rate allows within the longest delay, so spread them evenly over it.
+            // More clients are waiting than can be admitted within the longest delay, so spread their retries evenly
+            // over that period.
             promised = now + Self.longestDelay
             return .milliseconds(Int64.random(in: 1_000...Self.longestDelay.milliseconds, using: &random))
         }

@@ -21,7 +21,7 @@ extension ClientConnection {
         if outbound.isFull { sendQueue() } else { needsFlush() }
     }
 
-    /// Queues the rest of shared bytes of which a direct `send` accepted only `count`.
+    /// Queues the rest of a shared buffer after a direct `send` accepted only `count` bytes.
     func queueRest(of bytes: ByteBuffer, after count: Int, frames: Int) {
         guard stage == .open, let connection else { return }
         self.count(bytes.readableBytes, frames)
@@ -55,7 +55,7 @@ extension ClientConnection {
         sendQueue()
     }
 
-    /// Writes the queue to the socket, and passes the channel what the socket does not accept.
+    /// Writes the queue to the socket. Bytes that the socket does not accept go through the channel.
     private func sendQueue() {
         guard !isOutputHeld else { return }
         guard outbound.isDirect, let descriptor = outbound.descriptor else { return writeToChannel() }
@@ -101,7 +101,7 @@ extension ClientConnection {
         context.flush()
     }
 
-    /// Allows direct sends to the socket again, if nothing else is waiting for it.
+    /// Allows direct sends to the socket again, if no other output is pending.
     private func allowDirectSend() {
         guard let connection, let descriptor = outbound.descriptor, stage == .open, outbound.isDirect,
             outbound.queue.isEmpty

@@ -4,7 +4,7 @@ import Model
 import NIOCore
 
 extension ClientConnection {
-    /// Measures what waits for the client, in this node and in the kernel.
+    /// Measures the output queued for the client, in this node and in the kernel.
     func outputState(at now: WallTime) -> OutputState {
         var (unacknowledged, information) = (CInt(0), tcp_info())
         var heardAt: WallTime?
@@ -13,7 +13,8 @@ extension ClientConnection {
             if ioctl(descriptor, UInt(TIOCOUTQ), &unacknowledged) != 0 { unacknowledged = 0 }
             var length = socklen_t(MemoryLayout<tcp_info>.size)
             if getsockopt(descriptor, CInt(IPPROTO_TCP), TCP_INFO, &information, &length) == 0 {
-                // The kernel acknowledges data even if the client hangs. Only its own data shows that it is active.
+                // The client's kernel acknowledges data even if the client hangs. Only data sent by the client shows
+                // that it is active.
                 let silence = answersPings ? information.tcpi_last_data_recv : information.tcpi_last_ack_recv
                 heardAt = now + .milliseconds(-Int64(silence))
             }

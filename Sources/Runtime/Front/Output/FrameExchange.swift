@@ -4,8 +4,8 @@ import Synchronization
 
 /// A cache of recent frames, shared by all loops, so that each message is encoded only once per node.
 ///
-/// Bytes are found by the message's local sequence number and wire form. The cache has a fixed number of cells, and
-/// newer messages replace older ones. A loop that is too late encodes the message again.
+/// Frames are keyed by the message's local sequence number and wire form. The cache has a fixed number of cells, and
+/// newer messages replace older ones. If a frame was already evicted, the loop encodes the message again.
 package final class FrameExchange: Sendable {
     /// Number of cells.
     static let cellCount = 128
@@ -31,9 +31,9 @@ package final class FrameExchange: Sendable {
         Int((sequence &+ UInt64(form.number) &* 43) % UInt64(cellCount))
     }
 
-    /// Returns the bytes of a message that receivers with this form share, from the cache or from `encode`.
+    /// Returns a message encoded in this wire form, from the cache or by calling `encode`.
     ///
-    /// If another loop is encoding the same message, this waits for it.
+    /// If another loop is encoding the same message, this call waits for the result.
     func bytes(of sequence: UInt64, in form: WireForm, encode: () -> ByteBuffer) -> ByteBuffer {
         guard isShared else { return encode() }
         return cells[Self.cell(of: sequence, form)].held.withLock { held in

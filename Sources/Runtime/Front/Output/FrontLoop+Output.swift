@@ -7,7 +7,7 @@ import NIOCore
 ///
 /// Until then, the frames of each list are in one of the ``SharedBatches``.
 extension FrontLoop {
-    /// Writes a message to the members of a list that share whole frames.
+    /// Writes a message to the connections on a list that share whole frames.
     func writeFrames(_ item: Sequenced, to members: Hub.List, of list: ListID) {
         let batch = batches[list] ?? openBatch(for: members, of: list)
         for form in members.formsInUse {
@@ -55,8 +55,7 @@ extension FrontLoop {
         hub.drop(list)
     }
 
-    /// Copies the batch that a connection waits for into its own queue, because something else is about to be written
-    /// to it.
+    /// Copies a connection's pending shared batch into the connection's queue, because other output is about to follow.
     @inline(__always)
     func excludeFromBatch(_ connection: ConnectionID) {
         guard let list = batches[awaitedBy: connection], let batch = batches[list] else { return }
@@ -94,8 +93,8 @@ extension FrontLoop {
         }
     }
 
-    /// Sends the batch of a list to the members that wait for it. Those with an empty queue get it directly through
-    /// their sockets.
+    /// Sends a list's batch to the connections that are waiting for it. If a connection's queue is empty, the batch
+    /// goes directly to its socket.
     private func sendBatch(of list: ListID) {
         guard let batch = batches.close(list), let members = hub.members(of: list) else { return }
         var rest: [(ConnectionID, DirectSendOutcome?)] = []
@@ -114,10 +113,10 @@ extension FrontLoop {
         }
     }
 
-    /// The inner loop of fan-out: sends the bytes to each waiting member with this form, many with one system call if
-    /// io_uring is in use.
+    /// The inner loop of fan-out: sends the bytes to each waiting connection with this wire form. With io_uring, one
+    /// system call serves many connections.
     ///
-    /// - Returns: the members that did not accept everything. The outcome is nil if the connection does not allow
+    /// - Returns: the connections that did not accept all bytes. The outcome is nil if the connection does not allow
     ///   direct sends now.
     private func sendToAll(
         _ members: Hub.List, of list: ListID, in form: WireForm.Index, _ bytes: UnsafeRawBufferPointer, frames: Int
@@ -160,11 +159,11 @@ extension FrontLoop {
 
     // MARK: Descriptors
 
-    /// The entry in ``descriptors`` of a connection that does not allow direct sends: it uses TLS, has its own frames
-    /// waiting, or is closing.
+    /// The entry in ``descriptors`` of a connection that does not allow direct sends: it uses TLS, has queued frames,
+    /// or is closing.
     static var noDirectSend: CInt { -1 }
 
-    /// Allows fan-out to write directly to a connection's socket. The connection must have nothing else waiting.
+    /// Allows fan-out to write directly to a connection's socket. The connection must have no other pending output.
     func allowDirectSend(_ connection: ConnectionID, _ descriptor: CInt) {
         let index = Int(connection.index)
         while descriptors.count <= index { descriptors.append(Self.noDirectSend) }

@@ -2,21 +2,21 @@ import Broker
 
 /// The lists of live receivers of one loop, one for each topic.
 ///
-/// Each message is sent to all members of a list, so a list is a contiguous array of connections, with a parallel array
-/// of their wire forms. Confined to its loop. Iteration is not affected by later changes.
+/// Each message is sent to all receivers on a list, so a list is a contiguous array of connections, with a parallel
+/// array of their wire forms. Confined to its loop. Iteration is not affected by later changes.
 package struct Hub {
     private var lists: [List?] = []
 
-    /// The members of a list. `connections` and `forms` have the same indexes.
+    /// The connections on a list. `connections` and `forms` have the same indexes.
     package struct List {
         package fileprivate(set) var connections: ContiguousArray<ConnectionID> = []
         package fileprivate(set) var forms: ContiguousArray<WireForm.Index> = []
-        /// The wire forms in use, with the number of members for each.
+        /// The wire forms in use, with the number of connections that use each.
         fileprivate var counts: [(form: WireForm.Index, count: Int)] = []
         /// Maps the index of a connection to its position in `connections`.
         fileprivate var places: [UInt32: UInt32] = [:]
 
-        /// The wire forms that members of the list use.
+        /// The wire forms that the connections on the list use.
         package var formsInUse: some Sequence<WireForm.Index> { counts.lazy.map(\.form) }
 
         package func contains(_ connection: ConnectionID) -> Bool { position(of: connection) != nil }
@@ -51,7 +51,8 @@ package struct Hub {
         lists[index]!.count(form, 1)
     }
 
-    /// Removes a connection by moving the last one to its position. Has no effect if it is not on the list.
+    /// Removes a connection and moves the last connection into its place. Has no effect if the connection is not on the
+    /// list.
     package mutating func leave(_ list: ListID, _ connection: ConnectionID) {
         let index = Int(list.index)
         guard index < lists.count, let place = lists[index]?.position(of: connection) else { return }
@@ -65,12 +66,12 @@ package struct Hub {
         lists[index]!.places[last.index] = UInt32(place)
     }
 
-    /// Removes a list and all its members.
+    /// Removes a list and all its entries.
     package mutating func drop(_ list: ListID) {
         if Int(list.index) < lists.count { lists[Int(list.index)] = nil }
     }
 
-    /// The current members of a list; nil if it is empty.
+    /// The connections currently on a list; nil if the list is empty.
     package func members(of list: ListID) -> List? {
         guard Int(list.index) < lists.count, let list = lists[Int(list.index)], !list.connections.isEmpty else {
             return nil

@@ -2,9 +2,9 @@ import NIOCore
 
 /// The output queue of one connection.
 ///
-/// Frames are written directly to the socket at the end of the tick, several with one system call. What the socket does
-/// not accept goes through the NIO channel. Until the channel has written it, all later frames go through the channel
-/// too, to keep their order. With TLS, everything goes through the channel.
+/// Frames are written directly to the socket at the end of the tick, several with one system call. Bytes that the
+/// socket does not accept go through the NIO channel. Until the channel has written them, all later frames go through
+/// the channel too, to keep their order. With TLS, everything goes through the channel.
 struct Outbound {
     /// If the queue has more bytes than this, it is sent before the tick ends.
     static let queueLimit = 65_536
@@ -19,7 +19,7 @@ struct Outbound {
     /// Frames written in this tick.
     var queue: [ByteBuffer] = []
     var queuedBytes = 0
-    /// Number of channel writes in progress. Not counted for connections without a direct way.
+    /// Number of channel writes in progress. Not counted for connections that cannot write directly to their socket.
     var unfinishedWrites = 0
     var isFlushPending = false
 
@@ -37,7 +37,7 @@ struct Outbound {
             count -= queue[whole].readableBytes
             whole += 1
         }
-        // Release the memory of an empty queue, so that idle connections need none.
+        // Release the memory of an empty queue, so that idle connections hold no buffer.
         if whole == queue.count { queue = [] } else { queue.removeFirst(whole) }
         if count > 0 { queue[0].moveReaderIndex(forwardBy: count) }
     }

@@ -3,7 +3,7 @@ import Model
 
 /// Whether to send a message to many sockets with one system call, through io_uring(7). See ``SendRing``.
 package enum SendBatching: String, CaseIterable, Sendable {
-    /// Only if a measurement at start shows that it is faster on this machine. See ``SendRing/isFaster``.
+    /// Only if a measurement at startup shows that it is faster on this machine. See ``SendRing/isFaster``.
     case automatic = "auto"
     /// Whenever the kernel allows it.
     case always

@@ -3,16 +3,16 @@ import NIOCore
 
 /// The batches that one loop has not sent yet, at most one for each list of the ``Hub``.
 ///
-/// The members of a list need no queues of their own: at the end of the tick, all get the bytes of the list's batch
-/// with one `send` each. A connection waits for at most one batch, which follows everything in its own queue. Before
-/// anything else is written to it, it is *excluded* from that batch, and the batch's frames are copied to its queue. So
-/// it receives everything in order.
+/// The connections on a list share a batch instead of queueing its frames separately. At the end of the tick, each
+/// connection gets the batch with one `send`. A connection waits for at most one batch, which is sent after everything
+/// in the connection's queue. Before any other write to the connection, it is *excluded* from the batch, and the
+/// batch's frames are copied to its queue. This keeps its output in order.
 struct SharedBatches {
-    /// By the index of the list.
+    /// The open batches, by list index.
     private var batches: [SharedBatch?] = []
     /// The lists whose batches were opened in this tick, in order.
     private var opened: [ListID] = []
-    /// The list whose batch a connection waits for, by the index of the connection.
+    /// For each connection index, the list whose batch the connection is waiting for.
     private var awaited: [ListID?] = []
 
     /// The open batch of a list; nil if it has none.
@@ -54,9 +54,9 @@ final class SharedBatch {
 
     private(set) var frameCount = 0
     private(set) var byteCount = 0
-    /// Concatenated frames by wire form; nil if no member uses the form.
+    /// Concatenated frames by wire form; nil if no connection uses the form.
     private var bytes: [ByteBuffer?] = []
-    /// The members of the list that get each frame through their own queues.
+    /// The connections on the list that get each frame through their own queues.
     private(set) var excluded: Set<ConnectionID> = []
 
     /// All frames so far in one wire form.

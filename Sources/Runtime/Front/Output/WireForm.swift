@@ -4,18 +4,18 @@ import Model
 import NIOCore
 import WebSocket
 
-/// Which bytes a subscriber gets for a message, and who else gets the same.
+/// How a message is encoded for a subscriber, and which subscribers share the encoded bytes.
 ///
-/// Each member of a list of the ``Hub`` has a form. ``FrontLoop/fanOut(_:to:)`` encodes a message once for each form in
-/// use, not for each subscriber. The text always comes from an ``EventEncoding`` of the client's protocol.
+/// Each connection on a list in the ``Hub`` has a form. ``FrontLoop/fanOut(_:to:)`` encodes a message once for each
+/// form in use, not for each subscriber. The text always comes from an ``EventEncoding`` of the client's protocol.
 ///
 /// Messages for one connection only, such as those that it reads from the log, are notices (``Notice/event(_:)``).
-/// Nobody shares their bytes.
+/// Their bytes are not shared.
 package enum WireForm: Equatable, Sendable {
-    /// A WebSocket frame, compressed if `window` is set. Everybody with an equal form gets the same bytes.
+    /// A WebSocket frame, compressed if `window` is set. All subscribers with the same form get the same bytes.
     case frame(EventEncoding, window: DeflateWindow?)
-    /// A part of an HTTP response. Everybody with an equal form gets the same text, followed by an ending of its own
-    /// (``StreamDialect/ending(of:)``).
+    /// A part of an HTTP response. All subscribers with the same form get the same text, followed by a per-subscriber
+    /// ending (``StreamDialect/ending(of:)``).
     case stream(EventEncoding)
     /// A WebSocket frame that names the subscription (``BranchForm``). Branches share the text between head and tail.
     /// Those with the same head, tail and compression get the same bytes.
@@ -36,9 +36,9 @@ package enum WireForm: Equatable, Sendable {
     }
 }
 
-// Encodes messages. How the bytes get to the sockets is in `FrontLoop+Output.swift`.
+// Encodes messages. `FrontLoop+Output.swift` sends the bytes to the sockets.
 extension FrontLoop {
-    /// Writes a message to everybody on a list.
+    /// Writes a message to every connection on a list.
     func fanOut(_ item: Sequenced, to list: ListID) {
         guard let members = hub.members(of: list) else { return }
         var hasFrames = false
@@ -52,7 +52,7 @@ extension FrontLoop {
         if hasFrames { writeFrames(item, to: members, of: list) }
     }
 
-    /// Returns the frame that everybody with this form gets; nil if their bytes differ.
+    /// Returns the frame that all subscribers with this form share; nil if their bytes differ.
     func frame(of item: Sequenced, in form: WireForm.Index) -> ByteBuffer? {
         guard case .frame(let encoding, let window) = forms[Int(form)] else { return nil }
         return exchange.bytes(of: item.sequence, in: forms[Int(form)]) {

@@ -7,7 +7,7 @@ final class BusLane {
     let node: NodeID
     /// The peer's address.
     private(set) var hostPort: HostPort
-    /// When the next hello is due. Never while there is a session.
+    /// When the next hello is due. No hello is due while there is a session.
     private(set) var helloTime: MonotonicTime
     /// Whether the socket cannot accept more data at present.
     private(set) var isBlocked = false
@@ -31,16 +31,16 @@ final class BusLane {
         answers = TokenBucket(burst: settings.answerBurst, perSecond: settings.answerRate, at: now)
     }
 
-    /// Whether anything waits to be sent.
+    /// Whether anything is queued for sending.
     var hasWork: Bool { hello != nil || hasFrames }
 
-    /// Whether frames wait to be sent, encrypted or not.
+    /// Whether any frames are queued, encrypted or not.
     var hasFrames: Bool { sealed != nil || !queue.isEmpty }
 
     /// The descriptor to poll while the lane is blocked.
     var pollDescriptor: Int32 { descriptor }
 
-    /// The descriptor to poll until nanomsg has written everything to the system; nil if there is no connection.
+    /// The descriptor to poll until nanomsg has written everything to the kernel; nil if there is no connection.
     var drainDescriptor: Int32? {
         guard let socket, sealer != nil, descriptor >= 0, socket.isConnected else { return nil }
         return descriptor
@@ -83,12 +83,12 @@ final class BusLane {
         return true
     }
 
-    /// Sends a hello before everything else. Replaces one that is still waiting.
+    /// Queues a hello ahead of all frames, replacing any unsent hello.
     func enqueue(_ hello: LinkHello) {
         self.hello = hello
     }
 
-    /// Whether the rate limit allows the answer to another hello.
+    /// Whether the rate limit allows answering another hello.
     func canAnswer(at now: MonotonicTime) -> Bool { answers.tryAcquire(at: now) }
 
     /// Schedules the next hello, with exponential backoff.

@@ -23,12 +23,12 @@ final class BusConnection {
     }
 }
 
-/// The listening side of the bus, with limits that protect the node from connections of strangers.
+/// The listening side of the bus, with limits that protect the node from unauthenticated connections.
 ///
 /// Anyone who reaches the port can connect. A connection must authenticate within ``BusSettings/authenticationTimeout``
 /// by sending a frame encrypted with the cluster key. At most ``BusSettings/unauthenticatedLimit`` connections may be
-/// unauthenticated. A further one replaces the oldest connection from the address with the most of them. So a flood
-/// from a few addresses never closes connections from others.
+/// unauthenticated. At that limit, a new connection evicts the oldest one from the address with the most
+/// unauthenticated connections. So a flood from a few addresses never closes connections from other addresses.
 final class BusPort {
     /// How long to stop accepting if the process is out of file descriptors and no unauthenticated connection can be
     /// closed.
@@ -163,7 +163,8 @@ final class BusPort {
         }
     }
 
-    /// The connection to close next: the oldest unauthenticated one from the address with the most of them.
+    /// The connection to evict next: the oldest unauthenticated connection from the address that has the most such
+    /// connections.
     private var nextToEvict: BusConnection? {
         let strangers = connections.filter { $0.node == nil }
         let counts = Dictionary(grouping: strangers, by: \.source).mapValues(\.count)

@@ -4,7 +4,7 @@ import Synchronization
 
 /// The send thread of a bus. It executes commands, and encrypts and sends frames for all lanes.
 final class BusSender {
-    /// Maximum number of frames that one lane sends before the next one continues.
+    /// Maximum number of frames that one lane sends before the next lane gets its turn.
     private static let turn = 64
     /// Minimum interval between the extra hellos that ``BusState/Command/sendHellos`` causes.
     private static let extraHelloInterval = Duration.milliseconds(200)
@@ -147,8 +147,8 @@ final class BusSender {
         for (lane, polled) in zip(blocked, descriptors.dropFirst()) where polled.revents != 0 { lane.unblock() }
     }
 
-    /// Waits until nanomsg has written all data to the system, because it drops the rest when a socket closes. A socket
-    /// that accepts new data has written everything.
+    /// Waits until nanomsg has written all data to the kernel, because nanomsg drops unwritten data when a socket
+    /// closes. A socket that accepts new data has written everything.
     private func drainSockets() {
         while let closingTime {
             let now = LinkClock.now()

@@ -29,7 +29,7 @@ package struct BusSettings: Sendable {
     package var answerBurst = 8
     /// How many hellos of one peer are answered per second. Default 10.
     package var answerRate = 10
-    /// Maximum number of frames in one call of the receiver. Default 256.
+    /// Maximum number of frames passed to the receiver in one call. Default 256.
     package var batchFrames = 256
     /// How long ``NanomsgBus/close()`` waits for peers to receive the queued frames. Default 1 s.
     package var drainTimeout = Duration.seconds(1)
@@ -64,12 +64,12 @@ package enum BusError: Error, Equatable, Sendable, CustomStringConvertible {
 
 /// An event that the bus reports to its owner.
 package enum BusEvent: Sendable, Equatable {
-    /// A session with this run of a node was opened, using this version of the wire format. No more frames of an
-    /// earlier session follow.
+    /// A session with this peer process was opened, using this version of the wire format. No more frames of an earlier
+    /// session follow.
     case opened(NodeID, peerBoot: Boot, version: UInt8)
     /// An authenticated frame of the session.
     case frame(NodeID, boot: Boot, [UInt8])
-    /// The queue is at most half full again, after it was too full for a frame.
+    /// The queue overflowed earlier and is now at most half full.
     case writable(NodeID)
     /// The owner has disconnected the node. Nothing more is sent to it.
     case closed(NodeID)

@@ -12,7 +12,7 @@ struct BusState {
         case reconnect(NodeID)
         /// Encrypt and send a frame.
         case frame(NodeID, [UInt8])
-        /// Start a session with this run of the node.
+        /// Start a session with this peer process.
         case opened(LinkEnd)
         /// Answer a hello, within the rate limit.
         case answer(LinkHello)
@@ -33,7 +33,7 @@ struct BusState {
     var sessions: LinkSessions
     /// Commands that the send thread has not received yet.
     var commands: [Command] = []
-    /// The peers that the owner has connected.
+    /// The peers that the owner has asked the bus to connect to.
     var queues: [NodeID: Queue] = [:]
     /// Ended sessions that the receive thread must remove.
     var ended: [LinkEnd] = []

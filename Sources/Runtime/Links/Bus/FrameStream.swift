@@ -2,7 +2,7 @@ import Model
 
 /// Splits the bytes of an incoming connection into frames, as the receiving end of a nanomsg pipeline over TCP.
 ///
-/// Both sides start with a header of 8 bytes. Then the sender's frames follow, each after its length in 8 bytes
+/// Both sides start with a header of 8 bytes. Then the sender's frames follow, each with an 8-byte length prefix
 /// (nanomsg, `rfc/sp-tcp-mapping-01.txt`).
 package struct FrameStream {
     /// The header that a `NN_PULL` socket sends.

@@ -39,7 +39,7 @@ package final class NanomsgBus: Sendable {
     package var counters: LinkCounters { core.state.withLock { $0.counters } }
 
     /// Connects to a node, and sends hellos until there is a session. If the node is already connected, this reconnects
-    /// only if the address has changed. Ignored and counted above ``BusSettings/peerLimit``.
+    /// only if the address has changed. Calls that would exceed ``BusSettings/peerLimit`` are ignored and counted.
     package func connect(_ node: NodeID, at hostPort: HostPort) {
         core.command { state in
             guard state.queues[node] != nil || state.queues.count < core.settings.peerLimit else {

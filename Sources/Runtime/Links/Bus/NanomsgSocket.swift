@@ -9,7 +9,7 @@ import Model
 struct NanomsgSocket: Sendable {
     private let socket: Int32
 
-    /// An error of nanomsg.
+    /// An error reported by nanomsg.
     struct Failure: Error {
         /// The error number.
         let code: Int32
@@ -19,7 +19,7 @@ struct NanomsgSocket: Sendable {
 
     /// The result of a non-blocking send.
     enum Sending {
-        /// nanomsg has accepted the chunk. This does not mean that it arrives.
+        /// nanomsg has accepted the chunk. This does not guarantee delivery.
         case taken
         /// No connection can accept data. The caller still owns the chunk.
         case blocked

@@ -37,7 +37,7 @@ final class GossipAddressBook {
     }
 
     /// The addresses to which a hello can be sent at once. Empty for a name that must be looked up first:
-    /// ``resolved(_:to:at:)`` then returns them.
+    /// ``resolved(_:to:at:)`` returns its addresses later.
     func addressesForHello(of hostPort: HostPort) -> [GossipAddress] {
         if let address = literal(hostPort) { return [address] }
         guard resolver.ask(hostPort), pendingHellos.count < settings.addressLimit else {

@@ -196,8 +196,9 @@ final class GossipLoop {
         events.append(.met(end.node, boot: end.boot, at: peer.hostPort))
     }
 
-    /// Reports an existing session again. Membership may have declared the node dead while it was unreachable, and then
-    /// waits for this event. A replayed hello can cause it too, so the rate limit for answers applies.
+    /// Reports an existing session again. The membership protocol may have declared the node dead while it was
+    /// unreachable, and then waits for this event. A replayed hello can also trigger the event, so the rate limit for
+    /// answers applies.
     private func reportAgain(_ hello: LinkHello, at now: MonotonicTime) {
         guard let peer = peers[hello.sender.boot] else { return }
         guard budget.tryAcquire(at: now) else { return counters.drop(.answerLimited) }

@@ -8,7 +8,8 @@ package struct GossipSettings: Sendable {
     package var packetLimit = 16 * 1024
     /// Maximum size of the send queue in bytes, before encryption. Default 1 MiB.
     package var queueLimit = 1024 * 1024
-    /// Maximum number of sessions. Above it, the one that has been silent longest is evicted. Default 1,024.
+    /// Maximum number of sessions. Above this limit, the session that has been silent longest is evicted. Default
+    /// 1,024.
     package var peerLimit = 1024
     /// How many hellos are answered in a burst, from all senders together. Default 128.
     package var answerBurst = 128
@@ -16,7 +17,7 @@ package struct GossipSettings: Sendable {
     package var answerRate = 200
     /// Minimum interval between reports of refused hellos. Default 10 s.
     package var refusalInterval = Duration.seconds(10)
-    /// After this many packets to a silent peer, a hello is sent with each further one. Default 4.
+    /// After this many packets to a silent peer, a hello is sent with each further packet. Default 4.
     package var silentPacketLimit = 4
     /// How long the addresses of a name are cached. Default 30 s.
     package var nameLifetime = Duration.seconds(30)
@@ -42,7 +43,7 @@ package enum GossipError: Error, Equatable, Sendable, CustomStringConvertible {
 
 /// An event that the gossip socket reports to its owner. `at` is the numeric address of the sender.
 package enum GossipEvent: Sendable, Equatable {
-    /// There is a session with this run of a node. Repeated when the node answers a hello.
+    /// There is a session with this peer process. Repeated when the node answers a hello.
     case met(NodeID, boot: Boot, at: HostPort)
     /// A hello came from a node that cannot be a peer. Reported at most once per ``GossipSettings/refusalInterval``.
     case refused(at: HostPort, DropReason)

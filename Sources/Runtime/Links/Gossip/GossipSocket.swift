@@ -7,7 +7,7 @@ import Synchronization
 package final class GossipSocket: Sendable {
     private let core: GossipCore
     private let thread: LinkThread
-    /// The address of the socket. If port 0 was requested, this has the port that the system chose.
+    /// The address of the socket. If port 0 was requested, this contains the port that the system chose.
     package let localHostPort: HostPort
 
     /// Starts to listen. The thread calls `receiver` with batches of events; `receiver` must not call ``close()``.
@@ -30,7 +30,7 @@ package final class GossipSocket: Sendable {
         core.post(.hello(hostPort), bytes: 0)
     }
 
-    /// Sends a packet to one run of a node. Without a session, it sends a hello and drops the packet.
+    /// Sends a packet to a specific process of a node. Without a session, it sends a hello and drops the packet.
     package func send(_ packet: [UInt8], to node: NodeID, boot: Boot, at hostPort: HostPort) {
         guard packet.count <= core.settings.packetLimit else {
             return core.state.withLock { $0.counters.drop(.oversized) }

@@ -31,7 +31,7 @@ struct UDPSocket: Sendable {
         return UDPSocket(descriptor: descriptor, family: address.family)
     }
 
-    /// The address of the socket. If port 0 was requested, this has the port that the system chose.
+    /// The address of the socket. If port 0 was requested, this contains the port that the system chose.
     var localHostPort: HostPort {
         withAddressStorage { raw, length in
             let status = raw.withMemoryRebound(to: sockaddr.self) { getsockname(descriptor, $0.baseAddress, &length) }

@@ -1,6 +1,6 @@
 /// Why a received frame, or a frame to send, was dropped.
 package enum DropReason: Int, Error, CaseIterable, Sendable {
-    /// Data with an invalid tag. It was forged, damaged, or encrypted for an earlier run of this node.
+    /// Data with an invalid tag. It was forged, damaged, or encrypted for this node before it restarted.
     case forged
     /// Too short for its header and tag.
     case truncated
@@ -18,13 +18,13 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case wrongCluster
     /// A verified hello with invalid fields.
     case malformed
-    /// Data from a process without a session. Either side has restarted since.
+    /// Data from a process without a session. One of the two nodes has restarted.
     case staleBoot
-    /// A hello that refers to an earlier run or session of this node. It is late or a replay.
+    /// A hello that refers to an earlier process or session of this node. It is late or a replay.
     case staleEcho
     /// A hello from a node that allows larger messages than this node can receive.
     case limitMismatch
-    /// A bus hello from a node to which the owner has not told the bus to connect.
+    /// A hello from a node that the bus was not asked to connect to.
     case stranger
     /// A connection to the bus that did not authenticate in time, or had to make room for others.
     case unproven
@@ -49,7 +49,7 @@ extension DropReason {
         }
     }
 
-    /// What the operator can do about it.
+    /// How the operator can fix the problem.
     var remedy: String {
         switch self {
         case .unknownKey, .wrongCluster:
@@ -80,10 +80,10 @@ package struct LinkCounters: Sendable, Equatable {
 
     package init() {}
 
-    /// How many were dropped for this reason.
+    /// The number of drops for this reason.
     package subscript(reason: DropReason) -> UInt64 { drops[reason.rawValue] }
 
-    /// How many were dropped in total.
+    /// The total number of drops.
     package var dropped: UInt64 { drops.reduce(0, +) }
 
     package mutating func drop(_ reason: DropReason) {

@@ -15,7 +15,7 @@ package struct LinkHello: Equatable, Sendable {
 
     /// What the sender knows about the receiver.
     package struct Echo: Equatable, Sendable {
-        /// The run of the receiver's process.
+        /// Identifies the receiver's process.
         package var boot: Boot
         /// The ticket from the receiver's last hello.
         package var ticket: UInt64
@@ -26,14 +26,14 @@ package struct LinkHello: Equatable, Sendable {
         }
     }
 
-    /// The sender and the run of its process.
+    /// The sender's node and process.
     package var sender: LinkEnd
     /// A value that the receiver must return in its echo. It changes when a session with that peer opens or ends, so a
     /// replayed hello never matches.
     package var ticket: UInt64
     /// What the sender knows about the receiver; nil if it has received nothing.
     package var echo: Echo?
-    /// Whether the sender has a session with the run named in `echo`.
+    /// Whether the sender has a session with the process named in `echo`.
     package var hasSession: Bool
     /// A lower bound for the counters of all frames that the sender encrypts from now on.
     package var firstCounter: UInt64
@@ -116,6 +116,6 @@ extension ByteWriter {
 extension ByteReader {
     fileprivate mutating func boot() throws(FormatError) -> Boot { Boot(high: try u64(), low: try u64()) }
 
-    /// Reads a version of two bytes. Values above 255 become 255, a version that no build uses.
+    /// Reads a two-byte version. Values above 255 become 255, a version that no build uses.
     fileprivate mutating func version() throws(FormatError) -> UInt8 { UInt8(clamping: try u16()) }
 }

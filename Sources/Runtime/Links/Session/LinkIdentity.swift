@@ -7,13 +7,13 @@ package struct LinkIdentity: Sendable {
 
     /// The node's permanent id.
     package let node: NodeID
-    /// Identifies the run of the node's process.
+    /// Identifies the node's current process.
     package let boot: Boot
     /// The cluster's name, which is the same on all nodes.
     package let cluster: String
     /// Maximum size of messages that this node accepts from clients, in bytes.
     package let messageLimit: Int
-    /// The address of this node's bus for other nodes.
+    /// The address at which other nodes reach this node's bus.
     package let advertised: HostPort
     /// The wire format versions that this node can use.
     package let versions: WireVersions

@@ -6,32 +6,34 @@ import Model
 /// - B → A: hello with an echo of A. A opens the session.
 /// - A → B: hello with an echo of B. B opens the session.
 ///
-/// A session opens only if the hello has an echo of this process and of its current ticket for the peer. The sender can
+/// A session opens only if the hello echoes this process's boot and its current ticket for the peer. The sender can
 /// know the ticket only from a recent hello, so a replayed hello never opens or replaces a session. Any other hello is
 /// only answered, and the answer needs no stored state.
 ///
-/// On the bus, a node has one session, and a new run of its process replaces the old one. The gossip link allows two
-/// sessions per node: membership must find out whether the old process still runs, so it must be able to reach both.
+/// On the bus, each peer has one session, which is replaced when the peer restarts. The gossip link allows two sessions
+/// per node: the membership protocol must reach both the old and the new process to find out whether the old process is
+/// still running.
 package struct LinkSessions: Sendable {
-    /// A session with one run of a node.
+    /// A session with one process of a node.
     package struct Session: Sendable, Equatable {
-        /// The run of the peer's process.
+        /// Identifies the peer's process.
         package let boot: Boot
-        /// The ticket that the peer must return.
+        /// The ticket that the peer must echo.
         package let ticket: UInt64
-        /// The latest ticket of the peer, to return to it.
+        /// The peer's latest ticket, which this node must echo.
         package fileprivate(set) var peerTicket: UInt64
-        /// Increases with each sign of life. The session with the lowest value is evicted first.
+        /// Increases whenever the peer is heard from. The session with the lowest value is evicted first.
         fileprivate var heard: UInt64
     }
 
     /// The result of a hello.
     package struct Outcome: Equatable, Sendable {
-        /// The hello has opened a session, or replaced that of an earlier run.
+        /// The hello has opened a session, or replaced the session with the peer's previous process.
         package var opened = false
-        /// There was a session already, and the peer knows this run of our process.
+        /// There was a session already, and the peer knows this node's current process.
         package var confirmed = false
-        /// A session that ended because of this hello: an earlier one of the same node, or an evicted one.
+        /// A session that ended because of this hello: either an earlier session with the same node, or an evicted
+        /// session.
         package var ended: LinkEnd?
         /// Whether to answer with a hello.
         package var answer = false
@@ -74,7 +76,7 @@ package struct LinkSessions: Sendable {
     /// The latest session with a node.
     package subscript(node: NodeID) -> Session? { sessions[node]?.last }
 
-    /// The session with one run of a node.
+    /// The session with a specific process of a node.
     package subscript(end: LinkEnd) -> Session? { sessions[end.node]?.first { $0.boot == end.boot } }
 
     /// Number of sessions.
@@ -85,7 +87,7 @@ package struct LinkSessions: Sendable {
         messageLimit >= 0 && messageLimit <= frameLimit - LinkIdentity.messageEnvelope - SealedHeader.dataOverhead
     }
 
-    /// A hello that does not answer another one. It has an echo only if there is a session.
+    /// A hello that is not a reply. It has an echo only if there is a session.
     package func hello(to node: NodeID?, firstCounter: UInt64) -> LinkHello {
         hello(with: node.flatMap { self[$0] }, firstCounter: firstCounter)
     }
@@ -132,7 +134,7 @@ package struct LinkSessions: Sendable {
         sessions[end.node]![index].heard = tick()
     }
 
-    /// Ends the latest session with a node. Returns its run.
+    /// Ends the latest session with a node. Returns the peer's end of that session.
     @discardableResult
     package mutating func forget(_ node: NodeID) -> LinkEnd? {
         guard let session = self[node] else { return nil }
@@ -155,7 +157,7 @@ package struct LinkSessions: Sendable {
         return Self.fits(messageLimit: hello.messageLimit, frameLimit: frameLimit) ? nil : .limitMismatch
     }
 
-    /// The ticket that a peer must return. On the bus, a new run of a node returns the ticket of the session that it
+    /// The ticket that a peer must echo. On the bus, a restarted peer echoes the ticket of the session that it
     /// replaces.
     private func ticket(for end: LinkEnd) -> UInt64 {
         (self[end] ?? (runsPerNode == 1 ? self[end.node] : nil))?.ticket ?? defaultTicket
@@ -184,12 +186,12 @@ package struct LinkSessions: Sendable {
         return clock
     }
 
-    /// Ends a session if there is no room for another one with this node: the node's own session that has been silent
-    /// longest, or any node's if the total limit is reached.
+    /// Evicts a session if needed to make room for a new session with `node`. Picks that node's longest-silent session
+    /// or, if the total limit is reached, the longest-silent session of any node.
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if runsPerNode == 1, let replaced = own.first {
-            // The new hello has used this session's ticket, and the new session gets another one. So `defaultTicket`
+            // The new hello has used this session's ticket, and the new session gets a new ticket. So `defaultTicket`
             // need not change.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)

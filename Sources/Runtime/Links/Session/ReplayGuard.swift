@@ -33,7 +33,7 @@ package struct ReplayGuard: Sendable {
 
     private mutating func mark(_ counter: UInt64) {
         if counter > highest {
-            // Clear the bits of the skipped counters, which still belong to older ones.
+            // Clear the bits for the skipped counters. Those bits still describe older counters.
             for passed in 1...min(counter - highest, Self.window) {
                 let bit = (highest &+ passed) % Self.window
                 taken?[Int(bit / 64)] &= ~(1 << (bit % 64))

@@ -18,16 +18,16 @@ struct DeliveryLedger {
     }
 
     private let plan: LoadPlan
-    /// The next expected number, by subscriber and stream.
+    /// The next expected message number, by subscriber and stream.
     private var expected: [UInt32]
-    /// The skipped numbers that may still arrive, by subscriber and stream.
+    /// The skipped message numbers that may still arrive, by subscriber and stream.
     private var missing: [Int: Set<UInt32>] = [:]
     private var faults = Faults()
 
     /// The number of published messages, by stream.
     private var published: [UInt32]
-    /// A ring buffer for each stream, indexed by the last bits of a message's number: how many subscribers have not
-    /// received it yet, and when it was due.
+    /// One ring buffer per stream, indexed by the low bits of the message number. Each entry holds the number of
+    /// subscribers that have yet to receive the message, and the time the message was due.
     private var open: [(remaining: Int32, since: UInt64)]
     private let ringBits: Int
 
@@ -55,7 +55,7 @@ struct DeliveryLedger {
     }
 
     /// Records that a stream's next message is published.
-    /// - Parameter since: the start of its latency, in nanoseconds.
+    /// - Parameter since: the time from which the message's latency is measured, in nanoseconds.
     mutating func publishes(_ stream: Int, since: UInt64) {
         let receivers = plan.subscribers(of: plan.streams[stream].topic)
         open[slot(stream, published[stream])] = (Int32(receivers), since)
@@ -116,7 +116,7 @@ struct DeliveryLedger {
     /// The total number of published messages.
     var publishedCount: Int { published.reduce(0) { $0 + Int($1) } }
 
-    /// Resets the deliveries and the latency. Positions and errors are kept.
+    /// Resets the delivery count and the latency. Keeps the message numbers and the errors.
     mutating func resetMeasurements() {
         deliveries = 0
         latency.reset()

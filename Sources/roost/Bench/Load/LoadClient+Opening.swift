@@ -6,9 +6,9 @@ import WebSocket
 extension LoadClient {
     /// The time it took to open connections.
     struct Opened {
-        /// The time from the first attempt until all were ready.
+        /// The time from the first attempt until all connections were ready.
         let seconds: Double
-        /// The time of each connection from its first attempt until it was ready, in nanoseconds.
+        /// How long each connection took from its first attempt until it was ready, in nanoseconds.
         let latency: Histogram<UInt64>
     }
 
@@ -97,7 +97,7 @@ extension LoadClient {
         try flush(index)
     }
 
-    /// Reads the handshake response. Returns where it ends, or nil while bytes are missing.
+    /// Reads the handshake response. Returns where it ends, or nil if more bytes are needed.
     mutating func finishHandshake(_ bytes: UnsafeRawBufferPointer, on index: Int) throws(CommandFailure) -> Int? {
         let agreement: ClientHandshake.Agreement?
         do throws(ClientHandshake.Failure) {
@@ -155,7 +155,7 @@ extension LoadClient {
         }
     }
 
-    /// Processes the end of a connection. If it was not ready yet, retries later.
+    /// Handles a closed connection. Schedules a retry if the connection was not ready yet.
     mutating func connectionEnded(_ index: Int, _ why: String) throws(CommandFailure) {
         if case .ready = connections[index].phase {
             tally.ended += 1

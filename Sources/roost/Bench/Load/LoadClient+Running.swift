@@ -74,7 +74,7 @@ extension LoadClient {
     }
 }
 
-/// The progress of a run.
+/// The progress of a benchmark run.
 private struct RunProgress {
     let pacing: Pacing
     /// The number of published messages.
@@ -100,7 +100,7 @@ private struct RunProgress {
     func isOver(_ now: UInt64) -> Bool { now >= last || !hasMoreMessages }
 
     /// The timeout for socket events. With a fixed rate, it is 0 in the last millisecond before a message is due,
-    /// because a wait can take a millisecond longer.
+    /// because a wait can overshoot by a millisecond.
     func timeout(at now: UInt64) -> Int32 {
         guard case .rate = pacing, hasMoreMessages else { return 100 }
         return due > now + 2_000_000 ? Int32(min(100, (due - now) / 1_000_000 - 1)) : 0

@@ -1,7 +1,7 @@
 import Glibc
 import WebSocket
 
-/// Runs all connections of a load on one thread with epoll and one read buffer.
+/// Runs all connections of a load test on one thread with epoll and one read buffer.
 ///
 /// Processing a delivery allocates nothing: it searches for a tilde and updates one table entry. The client expects
 /// every message to be complete in one frame.
@@ -34,7 +34,7 @@ struct LoadClient: ~Copyable {
     /// The maximum size of a frame: 16 MiB.
     private static let frameLimit = 16 << 20
 
-    /// The payload that publishes a stream's messages. Only the number changes.
+    /// The publish payload for a stream. Only the message number changes between publishes.
     private struct Outgoing {
         let publisher: Int
         var payload: [UInt8]
@@ -82,7 +82,7 @@ struct LoadClient: ~Copyable {
     func topics(of connection: LoadConnection) -> [String] {
         switch connection.role {
         case .subscriber: [topics[plan.topic(of: connection.ordinal)]]
-        // The first publisher creates all topics, including those of the others.
+        // The first publisher creates all topics, including those of the other publishers.
         case .publisher where connection.ordinal == 0 && !settings.wireProtocol.isPublisherBoundToTopic: topics
         case .publisher: plan.topics(of: connection.ordinal).map { topics[$0] }
         }
@@ -140,7 +140,7 @@ struct LoadClient: ~Copyable {
         try poller.change(descriptor, token: index, writable: !isDone)
     }
 
-    /// A new random mask for each frame (RFC 6455 §5.3).
+    /// A new random masking key for each frame (RFC 6455 §5.3).
     private static var mask: MaskingKey { MaskingKey(word: .random(in: 0...UInt32.max)) }
 
     // MARK: Receiving
@@ -173,7 +173,8 @@ struct LoadClient: ~Copyable {
         }
     }
 
-    /// Processes all complete frames; during the handshake, first the response. Returns the number of processed bytes.
+    /// Processes all complete frames, after the handshake response if that is still pending. Returns the number of
+    /// processed bytes.
     private mutating func process(
         _ bytes: UnsafeRawBufferPointer, on index: Int, at now: UInt64
     ) throws(CommandFailure) -> Int {
@@ -219,7 +220,7 @@ struct LoadClient: ~Copyable {
         }
     }
 
-    /// Records all messages in a frame. Returns whether there was one.
+    /// Records all messages in a frame. Returns whether the frame contained any.
     private mutating func deliver(_ payload: UnsafeRawBufferPointer, to subscriber: Int, at now: UInt64) -> Bool {
         var position = 0
         while let found = Stamp.find(in: payload, from: position, size: settings.messageSize) {

@@ -2,7 +2,7 @@ import CEpoll
 import Glibc
 import WebSocket
 
-/// One non-blocking socket of a load.
+/// One non-blocking socket of a load test.
 struct LoadConnection {
     /// The state of a connection.
     enum Phase {
@@ -11,7 +11,7 @@ struct LoadConnection {
         case connecting
         /// The WebSocket handshake is in progress.
         case handshaking
-        /// Waits for this number of replies.
+        /// The connection is waiting for this many replies.
         case subscribing(Int)
         case ready
     }
@@ -32,7 +32,7 @@ struct LoadConnection {
     var outgoing: [UInt8] = []
     /// Whether the poller waits for the socket to become writable.
     var awaitsWritable = false
-    /// Whether the node did not know the topic yet, so that all requests must be repeated.
+    /// Whether all requests must be repeated because the node did not know the topic yet.
     var mustRepeatRequests = false
     /// When the first attempt started.
     var since: UInt64 = 0
@@ -52,8 +52,8 @@ struct LoadConnection {
     /// Turns off delayed acknowledgements, for a connection that only receives from now on.
     ///
     /// A socket that has sent a reply delays its TCP acknowledgements, to send them with the next reply (tcp(7),
-    /// `TCP_QUICKACK`). On loopback, late acknowledgements are processed inside the server's `send`, which makes it
-    /// about a third slower. This would affect only brokers whose subscribers send something first.
+    /// `TCP_QUICKACK`). On loopback, late acknowledgements are processed inside the server's `send`, which makes that
+    /// call about a third slower. This would affect only brokers whose subscribers send something first.
     func disableDelayedAcknowledgements() {
         var yes: Int32 = 1
         setsockopt(descriptor, Int32(IPPROTO_TCP), TCP_QUICKACK, &yes, socklen_t(MemoryLayout<Int32>.size))
@@ -66,8 +66,8 @@ struct LoadConnection {
         return getsockopt(descriptor, SOL_SOCKET, SO_ERROR, &error, &size) == 0 ? error : errno
     }
 
-    /// Sends as much of the send buffer as the socket accepts. Returns whether it is empty. Errors are reported by the
-    /// next read.
+    /// Sends as much of the send buffer as the socket accepts. Returns whether the buffer is now empty. Errors are
+    /// reported by the next read.
     mutating func flush() -> Bool {
         guard !outgoing.isEmpty else { return true }
         let count = outgoing.withUnsafeBytes { send(descriptor, $0.baseAddress, $0.count, Int32(MSG_NOSIGNAL)) }

@@ -1,8 +1,8 @@
-/// The topics, publishers and subscribers of a load. It is the same for every broker.
+/// The topics, publishers and subscribers of a load test. The plan is the same for every broker.
 struct LoadPlan: Equatable, Sendable {
     /// The number of topics.
     let topics: Int
-    /// The number of subscribing connections. Each subscribes to one topic, assigned in turn.
+    /// The number of subscribing connections. Each subscribes to one topic, assigned round-robin.
     let subscribers: Int
     /// The number of publishing connections.
     let publishers: Int

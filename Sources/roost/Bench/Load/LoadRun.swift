@@ -52,7 +52,8 @@ struct LoadRun {
         return report
     }
 
-    /// Connects all clients and keeps them idle, then checks with one message per topic that all still receive.
+    /// Connects all clients and keeps them idle, then publishes one message per topic to check that delivery still
+    /// works.
     func idle(for duration: Duration, whenConnected: (LoadClient.Opened) -> Void) throws(CommandFailure) -> LoadReport {
         var report = report
         var client = try open(window: 64)
@@ -94,8 +95,8 @@ struct LoadRun {
         report.faults = client.ledger.verdict()
     }
 
-    /// Closes all connections. Subscribers are closed first, because they would be notified that their topic was
-    /// deleted.
+    /// Closes all connections. Subscribers are closed first, because they would otherwise be notified that their topic
+    /// was deleted.
     private func disconnect(_ client: inout LoadClient) throws(CommandFailure) {
         client.close(client.subscribers)
         try client.removeTopics()

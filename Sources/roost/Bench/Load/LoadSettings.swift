@@ -1,10 +1,10 @@
 import Glibc
 
-/// The settings of a load.
+/// The settings of a load test.
 struct LoadSettings: Sendable {
-    /// The addresses for publishers, assigned in turn.
+    /// The addresses for publishers, assigned round-robin.
     var publisherAddresses: [ServerAddress]
-    /// The addresses for subscribers, assigned in turn.
+    /// The addresses for subscribers, assigned round-robin.
     var subscriberAddresses: [ServerAddress]
     /// The token for all connections; nil for none.
     var token: String?
@@ -14,7 +14,7 @@ struct LoadSettings: Sendable {
     var messageSize: Int
     /// The maximum number of connections that are being opened at the same time.
     var atOnce: Int
-    /// The time without any progress after which missing messages count as lost.
+    /// If there is no progress for this long, the outstanding messages count as lost.
     var timeout: Duration
 }
 

@@ -13,9 +13,9 @@ struct Poller: ~Copyable {
     struct Readiness {
         /// The token with which the socket was added.
         let token: Int
-        /// Whether a read returns something: bytes, the end, or an error.
+        /// Whether a read would return without blocking: with data, end of file, or an error.
         let isReadable: Bool
-        /// Whether a write accepts bytes, or fails.
+        /// Whether a write would succeed or fail without blocking.
         let isWritable: Bool
     }
 
@@ -30,7 +30,7 @@ struct Poller: ~Copyable {
         events.deallocate()
     }
 
-    /// Watches a socket. Closing the socket removes it.
+    /// Watches a socket. Closing the socket removes it from the poller.
     func add(_ socket: Int32, token: Int, writable: Bool) throws(CommandFailure) {
         try control(EPOLL_CTL_ADD, socket, token: token, writable: writable)
     }
@@ -49,13 +49,13 @@ struct Poller: ~Copyable {
         }
     }
 
-    /// Waits until a socket is ready or the time is over. Returns the number of ready sockets.
+    /// Waits until a socket is ready or the timeout expires. Returns the number of ready sockets.
     /// - Parameter milliseconds: the timeout; 0 returns immediately.
     func wait(milliseconds: Int32) -> Int {
         max(0, Int(epoll_wait(descriptor, events.baseAddress, Int32(events.count), milliseconds)))
     }
 
-    /// One of the ready sockets of the last wait.
+    /// Returns a socket that the last wait reported as ready.
     subscript(index: Int) -> Readiness {
         let event = events[index]
         let failed = event.events & (EPOLLERR.rawValue | EPOLLHUP.rawValue) != 0

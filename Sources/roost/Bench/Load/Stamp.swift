@@ -1,6 +1,6 @@
 import Glibc
 
-/// The mark in a message that identifies its stream and its number.
+/// The marker in a message that identifies its stream and its number.
 ///
 /// A message is a JSON string of the configured size: `"~SSSSNNNNNNNNxxxx…x!"`. It has four hexadecimal digits for the
 /// stream and eight for the number. The tilde makes it easy to find in any protocol's frame.
@@ -54,8 +54,8 @@ enum Stamp {
             let hit = memchr(base + position, Int32(tilde), bytes.count - position)
         {
             let place = hit - UnsafeMutableRawPointer(mutating: base)
-            // The tilde follows the opening quote. The mark before the closing quote proves that the message is
-            // complete.
+            // The tilde follows the opening quote. The exclamation mark before the closing quote proves that the
+            // message is complete.
             let last = place + size - 3
             guard last < bytes.count else { return nil }
             if bytes[last] == end, let word = word(bytes, place + 1) {
@@ -67,7 +67,7 @@ enum Stamp {
         return nil
     }
 
-    /// Parses twelve hexadecimal digits; nil if one is not valid.
+    /// Parses twelve hexadecimal digits; nil if any digit is invalid.
     @inline(__always)
     private static func word(_ bytes: UnsafeRawBufferPointer, _ place: Int) -> UInt64? {
         var word: UInt64 = 0

@@ -21,7 +21,7 @@ struct LiveProtocol: LoadProtocol {
                 writer.key("durability")
                 writer.string(durability)
             }
-        // Another node may not know the topic yet. This request succeeds once it does.
+        // This publisher's node may not know the topic yet. The request succeeds once the topic has reached that node.
         case .publisher: requests("get-topic-permission", topics)
         }
     }

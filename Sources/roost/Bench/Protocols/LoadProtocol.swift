@@ -17,7 +17,7 @@ struct LoadOpening: Sendable {
 enum LoadNotice: Equatable, Sendable {
     /// A reply to a request.
     case answer
-    /// A request that needs this reply, such as a ping.
+    /// The broker sent a request, such as a ping, and the client must send this reply.
     case reply([UInt8])
     /// The node does not know the topic yet; the client must try again.
     case again
@@ -31,7 +31,7 @@ enum LoadNotice: Equatable, Sendable {
 
 /// A broker's protocol over WebSocket. The same client code measures every broker.
 protocol LoadProtocol: Sendable {
-    /// The name under `--protocol`.
+    /// The value of `--protocol` that selects this protocol.
     var name: String { get }
     /// The subprotocol to offer; nil for none.
     var subprotocol: String? { get }
@@ -43,7 +43,7 @@ protocol LoadProtocol: Sendable {
     /// The path to connect to.
     func target(_ role: LoadRole, topic: String) -> String
     /// The first frames on a connection. `topics` are the connection's topics. The first connection has `isFirst` set
-    /// and must create them.
+    /// and must create the topics.
     func opening(_ role: LoadRole, topics: [String], isFirst: Bool) -> LoadOpening
     /// The payload that publishes a message.
     func publish(_ message: [UInt8], to topic: String) -> [UInt8]

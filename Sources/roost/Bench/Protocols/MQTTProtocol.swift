@@ -51,12 +51,12 @@ struct MQTTProtocol: LoadProtocol {
         return bytes + body
     }
 
-    /// Encodes a string with its length in front (§1.5.3).
+    /// Encodes a length-prefixed string (§1.5.3).
     private func text(_ value: String) -> [UInt8] {
         [UInt8(truncatingIfNeeded: value.utf8.count >> 8), UInt8(truncatingIfNeeded: value.utf8.count)] + value.utf8
     }
 
-    /// Decodes the remaining length of a packet, and the start of its body; nil if bytes are missing (§2.2.3).
+    /// Decodes the remaining length of a packet, and the start of its body; nil if more bytes are needed (§2.2.3).
     private func remainingLength(_ packet: ArraySlice<UInt8>) -> (length: Int, start: Int)? {
         var length = 0
         for place in 0..<4 {

@@ -1,5 +1,5 @@
 /// The NATS client protocol in binary frames. If a ping shares a frame with messages, it is not answered. So a server
-/// with a short `ping_interval` may close the connection in a long run.
+/// with a short `ping_interval` may close the connection during a long benchmark.
 struct NATSProtocol: LoadProtocol {
     let name = "nats"
     let subprotocol: String? = nil
@@ -13,7 +13,7 @@ struct NATSProtocol: LoadProtocol {
         if role == .subscriber {
             for (index, topic) in topics.enumerated() { text += "SUB \(topic) \(index + 1)\r\n" }
         }
-        // The server answers the ping after it has processed everything before it.
+        // The server answers the ping after it has processed all earlier commands.
         return LoadOpening(frames: [Array((text + "PING\r\n").utf8)], answers: 1)
     }
 

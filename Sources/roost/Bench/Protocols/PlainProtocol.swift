@@ -1,8 +1,8 @@
 /// One frame per message, one path per topic. This is the protocol of nchan, and of a simple loop around `send`.
 struct PlainProtocol: LoadProtocol {
-    /// The path of a publisher; `{topic}` stands for the topic.
+    /// The path that publishers connect to; `{topic}` stands for the topic.
     let publishPath: String
-    /// The path of a subscriber.
+    /// The path that subscribers connect to.
     let subscribePath: String
 
     let name = "plain"

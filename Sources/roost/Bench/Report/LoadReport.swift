@@ -1,7 +1,7 @@
 import Histogram
 import JSON
 
-/// The results of a load.
+/// The results of a load test.
 struct LoadReport {
     let scenario: String
     let wireProtocol: String
@@ -23,14 +23,14 @@ struct LoadReport {
     var latency: Histogram<UInt64>?
     /// The groups of connections, and how long opening them took.
     var openings: [(name: String, opened: LoadClient.Opened)] = []
-    /// The delivery errors of the whole run.
+    /// The delivery errors of the whole benchmark.
     var faults = DeliveryLedger.Faults()
 
     /// The measured server processes. If there are none, the following values are nil.
     var watched: [Int32] = []
     /// The usage before subscribers connected.
     var idle: ServerUsage?
-    /// The usage when all were connected, before the first message.
+    /// The usage once all subscribers were connected, before the first message.
     var connected: ServerUsage?
     /// The usage before the measurement.
     var before: ServerUsage?

@@ -3,12 +3,12 @@ import Runtime
 
 /// The CPU time and memory of processes, from proc(5).
 struct ServerUsage: Equatable, Sendable {
-    /// The CPU time of all living threads in nanoseconds.
+    /// The CPU time of all live threads in nanoseconds.
     var processorTime: UInt64 = 0
     /// The resident memory in bytes.
     var residentBytes: UInt64 = 0
 
-    /// The sum over several processes. Throws if one does not exist.
+    /// The sum over several processes. Throws if a process does not exist.
     static func of(_ processes: [Int32]) throws(CommandFailure) -> ServerUsage {
         var usage = ServerUsage()
         for process in processes {
@@ -70,7 +70,7 @@ struct ServerUsage: Equatable, Sendable {
 /// Raises the limit of open files as far as the system allows. Throws if it is too low for `count` connections.
 func raiseFileLimit(toHold count: Int) throws(CommandFailure) {
     let limit = raiseDescriptorLimit()
-    // The rest is for the standard streams, the poller, and files of the runtime.
+    // The 32 extra descriptors are for the standard streams, the poller, and files of the runtime.
     guard count + 32 <= limit else {
         throw .configuration(
             "\(count) connections need as many open files, but this process may open only \(limit); "
