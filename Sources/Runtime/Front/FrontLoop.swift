@@ -25,7 +25,8 @@ package final class FrontLoop {
     /// Sends the same bytes to many sockets with one system call; nil if io_uring is unavailable, not faster, or
     /// disabled.
     let sendRing: SendRing?
-    var batches = SharedBatches()
+    /// Accessed for every delivery, and never while other code runs. So exclusivity needs no check at run time.
+    @exclusivity(unchecked) var batches = SharedBatches()
     var isFlushScheduled = false
     /// Connections with frames in their own queues.
     var unflushed: [ClientConnection] = []
