@@ -49,6 +49,7 @@ def test_a_drained_node_moves_its_clients_and_remains_a_replica(two, connect_cli
     moved.create(topic)
     moved.replicate(topic, 1)
     assert len(a.get(f"/api/v1/topics/{topic}/messages")["data"]["messages"]) == 1
+    subprocess.run([BINARY, "cluster", "await", "--url", f"http://{b.front}"], check=True, timeout=LIMIT)
     assert roost(a, "cluster", "undrain") == "node-1 accepts clients\n"
     assert a.get("/readyz") == "ready\n"
     connect_client(a).subscribe(topic)

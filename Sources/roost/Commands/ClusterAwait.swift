@@ -1,5 +1,6 @@
 import ArgumentParser
 import JSON
+import Runtime
 
 extension ClusterCommand {
     /// `roost cluster await`.
@@ -56,7 +57,10 @@ private struct CatchingUp {
                 guard state == "alive" else { return "\(name) is \(state)" }
                 let address = try client.address(of: member)
                 let rest = RESTClient(addresses: [address], token: client.bearer)
-                if let reason = try await rest.unreadiness() { return "\(name) is not ready: \(reason)" }
+                // A drained node still replicates, and operators drain a node before they stop it.
+                if let reason = try await rest.unreadiness(), reason != OperatorDrain.reason {
+                    return "\(name) is not ready: \(reason)"
+                }
                 let status = try await rest.call(.GET, "/api/v1/cluster")
                 for other in status["members"]?.elements() ?? [] where other["state"]?.string != "left" {
                     guard other["state"]?.string == "alive", other["connected"]?.bool == true else {
