@@ -52,7 +52,8 @@ final class Bench {
         for topic in topics { heads[topic.name] = ledger.head(topic.name) }
         _ = ledger.drainMailbox()
         shard = Shard(
-            settings: settings, access: access, ledger: ledger, place: ShardLocation(origin: ledger.home, loop: 0, loops: 1),
+            settings: settings, access: access, ledger: ledger,
+            place: ShardLocation(origin: ledger.home, loop: 0, loops: 1),
             topics: topics, heads: heads, deliveredThrough: ledger.sequence)
     }
 

@@ -202,7 +202,9 @@ struct RequestTests {
             Issue.record("the far one was not asked")
             return
         }
-        #expect(peerMessage.session == "far" && bench.peerMessages[0].node == NodeID(rawValue: 2) && bench.peerMessages[0].loop == 3)
+        #expect(
+            peerMessage.session == "far" && bench.peerMessages[0].node == NodeID(rawValue: 2)
+                && bench.peerMessages[0].loop == 3)
     }
 
     @Test("end when their responder's connection closes, its node dies, or it responds no more")
@@ -277,7 +279,8 @@ struct RequestTests {
         bench.send(
             .reply(Command.RequestReply(replyTo: responder.numbers[0], failure: "broken")), from: responder.client)
         #expect(bench.peerMessages.allSatisfy { $0.node == NodeID(rawValue: 2) && $0.loop == 1 })
-        guard bench.peerMessages.count == 2, case .failed(asker, "broken", from: "s0") = bench.peerMessages[0].peerMessage,
+        guard bench.peerMessages.count == 2,
+            case .failed(asker, "broken", from: "s0") = bench.peerMessages[0].peerMessage,
             case .unanswered(asker, .gone, from: "s0") = bench.peerMessages[1].peerMessage
         else {
             Issue.record("the requester's node is told \(bench.peerMessages)")
@@ -299,7 +302,9 @@ struct RequestTests {
             ]
             home.run { $0.route(.failed(request.id, "forged", from: "stranger"), at: home.now, into: &$1) }
             #expect(home.lines(client) == [])
-            for peerMessage in told[(understands ? 0 : 1)...] { home.run { $0.route(peerMessage, at: home.now, into: &$1) } }
+            for peerMessage in told[(understands ? 0 : 1)...] {
+                home.run { $0.route(peerMessage, at: home.now, into: &$1) }
+            }
             let lines = home.lines(client)
             #expect(lines.count == 1 && lines[0].hasPrefix(code))
         }
@@ -373,7 +378,8 @@ struct RequestTests {
         let numbers = places.map { place in
             let bench = bench()
             bench.shard = Shard(
-                access: .standard, ledger: bench.ledger, place: place, topics: bench.ledger.registry.sortedEntries.compactMap(\.live))
+                access: .standard, ledger: bench.ledger, place: place,
+                topics: bench.ledger.registry.sortedEntries.compactMap(\.live))
             let responder = bench.open(0)
             var shown: UInt64 = 0
             bench.onNotice = { _, notice in if case .request(let request) = notice { shown = request.replyTo } }

@@ -541,6 +541,8 @@ struct TracingTests {
         }
         #expect(readList == list)
         let bytes = PeerMessage.traced(report).encoded
-        for count in 0..<bytes.count { #expect(throws: FormatError.self) { try PeerMessage(Array(bytes.prefix(count))) } }
+        for count in 0..<bytes.count {
+            #expect(throws: FormatError.self) { try PeerMessage(Array(bytes.prefix(count))) }
+        }
     }
 }

@@ -139,7 +139,8 @@ struct VersionVectorTests {
     @Test("can be decoded")
     func codec() throws {
         var vector = VersionVector()
-        vector.advance(Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 2)), .system, to: ByteReader.ordinalLimit - 1)
+        vector.advance(
+            Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 2)), .system, to: ByteReader.ordinalLimit - 1)
         vector.advance(Origin(node: NodeID(rawValue: 3), epoch: Epoch(rawValue: 4)), Slot(index: 0)!, to: 1)
         var writer = ByteWriter()
         vector.encode(into: &writer)

@@ -29,7 +29,9 @@ struct FilterTreeTests {
             guard let name = try? TopicName(text(&random, wildcards: false)) else { continue }
             let matching = expected.filter { $0.key.matches(name) }.sorted { $0.key < $1.key }
             let found = tree.matches(name)
-            #expect(found.map(\.filter) == matching.map(\.key) && found.map(\.value) == matching.map(\.value), "seed \(seed)")
+            #expect(
+                found.map(\.filter) == matching.map(\.key) && found.map(\.value) == matching.map(\.value),
+                "seed \(seed)")
         }
         for filter in expected.keys { tree[filter] = nil }
         #expect(tree.isEmpty)

@@ -36,7 +36,8 @@ struct RecordCodecTests {
             body = .message(
                 Message(
                     topic: name, generation: 1, offset: random.next() >> 8, event: text(&random),
-                    key: isRow || random.next() % 2 == 0 ? text(&random) : nil, publisher: text(&random), source: text(&random),
+                    key: isRow || random.next() % 2 == 0 ? text(&random) : nil, publisher: text(&random),
+                    source: text(&random),
                     messageID: random.next() % 2 == 0 ? nil : text(&random),
                     expiry: random.next() % 2 == 0 ? nil : WallTime(milliseconds: Int64(bitPattern: random.next())),
                     payload: (0..<Int.random(in: 0...40, using: &random)).map { _ in

@@ -30,7 +30,8 @@ final class ClusterModel {
             let clock = String(format: "%02d:%02d.%03d", time / 60_000, time / 1_000 % 60, time % 1_000)
             return .object([
                 ("type", "event"), ("topic", .text(topic)), ("event", .text(event)), ("source", "s"), ("user", ""),
-                ("partition", .text(partition)), ("offset", JSONValue(offset)), ("messageId", messageID.map(JSONValue.text)),
+                ("partition", .text(partition)), ("offset", JSONValue(offset)),
+                ("messageId", messageID.map(JSONValue.text)),
                 ("timestamp", .text("2026-01-01T00:\(clock)Z")),
                 ("data", ["number": JSONValue(number), "colour": .text(colour)]),
             ])

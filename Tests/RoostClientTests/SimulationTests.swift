@@ -227,7 +227,8 @@ private struct ClientRun {
         messageCount += 1
         return ClusterModel.Draft(
             topic: Self.topics.randomElement(using: &random)!, number: messageCount,
-            colour: ["red", "blue"].randomElement(using: &random)!, event: ["odd", "even"].randomElement(using: &random)!)
+            colour: ["red", "blue"].randomElement(using: &random)!,
+            event: ["odd", "even"].randomElement(using: &random)!)
     }
 
     private mutating func publish() throws {

@@ -156,7 +156,8 @@ extension Shard {
     }
 
     private mutating func read(
-        _ name: TopicName, _ generation: UInt32, _ mode: TopicRead.Mode, for purpose: ReadPurpose, _ sessionIndex: SessionIndex,
+        _ name: TopicName, _ generation: UInt32, _ mode: TopicRead.Mode, for purpose: ReadPurpose,
+        _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) -> ReadID {
         let id = turn.newRead(for: purpose)

@@ -70,7 +70,8 @@ package enum Command: Sendable {
         package var group: GroupOptions?
 
         package init(
-            filters: [TopicFilter], conditions: [Condition] = [], since: Since? = nil, presence: PresenceOptions = .none,
+            filters: [TopicFilter], conditions: [Condition] = [], since: Since? = nil,
+            presence: PresenceOptions = .none,
             responds: Bool = false, snapshot: Bool? = nil, group: GroupOptions? = nil
         ) {
             self.filters = filters

@@ -130,7 +130,9 @@ struct GroupDispatcher {
     var nextWake: MonotonicTime? { resting.first?.until }
 
     /// Marks a message as in flight to a member.
-    mutating func markInFlight(_ work: Work, to address: ConnectionAddress, as number: UInt64, until deadline: MonotonicTime) {
+    mutating func markInFlight(
+        _ work: Work, to address: ConnectionAddress, as number: UInt64, until deadline: MonotonicTime
+    ) {
         members.edit(address.session) {
             $0.inFlight.insert(number)
             $0.bytes += work.bytes

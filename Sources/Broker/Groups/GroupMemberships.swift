@@ -155,7 +155,8 @@ package struct GroupMemberships {
         }
         end(number, of: connection, &turn)
         turn.emit(
-            .peerMessage(.deliveryAcknowledged(work.id, from: participant.session), to: work.id.origin.node, loop: work.id.loop))
+            .peerMessage(
+                .deliveryAcknowledged(work.id, from: participant.session), to: work.id.origin.node, loop: work.id.loop))
         turn.answer(.acknowledged(number), connection, reference)
     }
 

@@ -273,7 +273,8 @@ package struct QueueGroups {
     }
 
     /// Handles a member's acknowledgement of a message. If the group does not use acknowledgements, receipt is enough.
-    package mutating func acknowledged(_ id: DeliveryID, by session: String, _ topics: inout Topics, _ turn: inout Turn) {
+    package mutating func acknowledged(_ id: DeliveryID, by session: String, _ topics: inout Topics, _ turn: inout Turn)
+    {
         guard let (key, _) = revoke(id, from: session, &turn) else { return }
         noteProgress(of: key, &turn)
         dispatch(key, &topics, &turn)
@@ -301,7 +302,9 @@ package struct QueueGroups {
     }
 
     /// Forgets that a message is in flight, and cancels its timeout.
-    private mutating func removeInFlight(_ number: UInt64, _ flight: GroupDispatcher.InFlightMessage, _ turn: inout Turn) {
+    private mutating func removeInFlight(
+        _ number: UInt64, _ flight: GroupDispatcher.InFlightMessage, _ turn: inout Turn
+    ) {
         groupsOfDeliveries[number] = nil
         turn.cancel(.flight(number), at: flight.deadline)
     }

@@ -103,7 +103,8 @@ extension Shard {
         let generation = topics[topic].definition.generation
         let key = GroupKey(topic: name, name: options.name, acknowledges: true)
         let record = groups.recordToJoin(
-            key, generation: generation, user: sessions[sessionIndex].principal.user, start: moment.heads[0], &topics, &turn)
+            key, generation: generation, user: sessions[sessionIndex].principal.user, start: moment.heads[0], &topics,
+            &turn)
         if let record {
             if find(GroupRecord.topic, &turn) == nil { _ = ledger.createTopic(Self.groupTopic) }
             if case .failure(let refusal)? = ledger.publish([record.draft(isAwaited: true)]).first {

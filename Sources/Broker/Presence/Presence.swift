@@ -50,7 +50,8 @@ package struct Presence {
     /// Applies the presence options of a subscription that has just become active. They replace the options of the
     /// previous subscription to the same filter.
     package mutating func subscribed(
-        _ filter: TopicFilter, _ options: Command.PresenceOptions, before: Command.PresenceOptions, _ participant: Participant,
+        _ filter: TopicFilter, _ options: Command.PresenceOptions, before: Command.PresenceOptions,
+        _ participant: Participant,
         _ turn: inout Turn
     ) {
         guard options != before else { return }
@@ -67,7 +68,8 @@ package struct Presence {
 
     /// Removes the presence options of a subscription that has ended or changed.
     package mutating func unsubscribed(
-        _ filter: TopicFilter, _ options: Command.PresenceOptions, _ participant: Participant, keepsMember: Bool = false,
+        _ filter: TopicFilter, _ options: Command.PresenceOptions, _ participant: Participant,
+        keepsMember: Bool = false,
         _ turn: inout Turn
     ) {
         guard options != .none else { return }

@@ -2,7 +2,8 @@ import Model
 
 extension Shard {
     mutating func setTyping(
-        _ name: TopicName, _ isTyping: Bool, _ state: [UInt8], _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+        _ name: TopicName, _ isTyping: Bool, _ state: [UInt8], _ reference: RequestReference,
+        _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
         guard authorize(.write, name, reference, sessionIndex, &turn) != nil else { return }
@@ -34,7 +35,8 @@ extension Shard {
         let name = event.key.place.topic
         guard let topic = topics.index(of: name) else { return }
         for connection in presence.typingObservers(of: name) {
-            guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name != event.key.connection,
+            guard let sessionIndex = sessions.index(of: connection),
+                sessions[sessionIndex].name != event.key.connection,
                 readRefusal(sessionIndex, topic) == nil
             else { continue }
             turn.emit(.notify(connection, .typing(event)))

@@ -36,7 +36,8 @@ package enum PeerMessage: Sendable {
         // The receiver may already be processing a request that was sent, so it must not go to a second receiver.
         case .request: .unsent
         case .work(let work): work.key.acknowledges ? .unconfirmed : .unsent
-        case .reply, .failed, .unanswered, .withdrawn, .deliveryAcknowledged, .deliveryDeclined, .ackTimedOut, .trace, .traced,
+        case .reply, .failed, .unanswered, .withdrawn, .deliveryAcknowledged, .deliveryDeclined, .ackTimedOut, .trace,
+            .traced,
             .users:
             .never
         }

@@ -110,7 +110,9 @@ package struct RequestRouter {
         _ id: RequestID, _ payload: [UInt8], isLast: Bool, from session: String, _ sessions: inout Sessions,
         _ turn: inout Turn
     ) {
-        guard let request = request(id, of: session), let sessionIndex = sessions.index(of: request.connection) else { return }
+        guard let request = request(id, of: session), let sessionIndex = sessions.index(of: request.connection) else {
+            return
+        }
         if !payload.isEmpty {
             let bytes = request.replyBytes + payload.count
             guard bytes <= settings.replyBytes else {
@@ -263,7 +265,9 @@ package struct RequestRouter {
         for number in client.asked.sorted() {
             if let request = remove(number, &sessions, &turn) { withdraw(number, request, &turn) }
         }
-        for name in client.registrations.keys.sorted() { unregisterResponder(name, sessions[sessionIndex].participant, &turn) }
+        for name in client.registrations.keys.sorted() {
+            unregisterResponder(name, sessions[sessionIndex].participant, &turn)
+        }
     }
 
     // MARK: Answering
@@ -315,7 +319,8 @@ package struct RequestRouter {
         guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name == request.session,
             clients[connection]?.registrations[request.topic] == true
         else { return decline(request, .absent, &turn) }
-        guard !sessions[sessionIndex].isCongested, clients[connection]!.open.count < settings.openRequestsPerConnection else {
+        guard !sessions[sessionIndex].isCongested, clients[connection]!.open.count < settings.openRequestsPerConnection
+        else {
             return decline(request, .busy, &turn)
         }
         let number = turn.nextNumber()
@@ -357,7 +362,9 @@ package struct RequestRouter {
     }
 
     /// The peer messages that report a reply to the requester's event loop.
-    private func peerMessages(for command: Command.RequestReply, to id: RequestID, from session: String) -> [PeerMessage] {
+    private func peerMessages(for command: Command.RequestReply, to id: RequestID, from session: String)
+        -> [PeerMessage]
+    {
         guard let failure = command.failure else {
             return [.reply(id, payload: command.payload, isLast: command.isLast, from: session)]
         }

@@ -72,7 +72,9 @@ extension Shard {
         case .deliveryAcknowledged(let id, let session): groups.acknowledged(id, by: session, &topics, &turn)
         case .deliveryDeclined(let id, let session): groups.declined(id, by: session, &topics, &turn)
         case .ackTimedOut(let id, let connection, let session):
-            guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name == session else { return }
+            guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name == session else {
+                return
+            }
             memberships.recall(id, from: connection, &turn)
         case .trace(let order): watch(order, &turn)
         case .traced(let report): traced(report, &turn)

@@ -53,7 +53,8 @@ package struct Sessions {
             if storage.count == storage.capacity { storage.reserveCapacity(storage.count + storage.count / 8 + 64) }
             storage.append(nil)
         }
-        precondition(storage[sessionIndex] == nil, "a connection's index is used again only after its predecessor was closed")
+        precondition(
+            storage[sessionIndex] == nil, "a connection's index is used again only after its predecessor was closed")
         storage[sessionIndex] = session
         let index = SessionIndex(rawValue: session.connection.index)
         noteUser(of: index)

@@ -103,7 +103,8 @@ extension Shard {
             // An unauthenticated client has only one attempt.
             if sessions[sessionIndex].isUnauthenticated { endUnauthenticated(sessionIndex, refusal, &turn) }
         case .success(let principal):
-            let mayDoTheSame = !sessions[sessionIndex].isUnauthenticated && sessions[sessionIndex].principal.hasRights(of: principal)
+            let mayDoTheSame =
+                !sessions[sessionIndex].isUnauthenticated && sessions[sessionIndex].principal.hasRights(of: principal)
             let before = sessions[sessionIndex].principal.user
             sessions[sessionIndex].isUnauthenticated = false
             sessions.setPrincipal(principal, of: sessionIndex)
@@ -118,7 +119,9 @@ extension Shard {
 
     /// Disconnects a client that has not authenticated in time.
     mutating func firstMessageIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
-        guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].isUnauthenticated else { return }
+        guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].isUnauthenticated else {
+            return
+        }
         turn.emit(.notify(connection, .refused(.authenticationRequired)))
         endUnauthenticated(sessionIndex, .authenticationRequired, &turn)
     }
@@ -164,7 +167,8 @@ extension Shard {
     /// Returns the reason why the session may not answer a topic's requests. Requests to a system topic (`$…`) are
     /// answered by operator tools, so the session must be permitted to manage the topic.
     func answerRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
-        guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic], state.name.isSystem else {
+        guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic], state.name.isSystem
+        else {
             return consumeRefusal(sessionIndex, topic)
         }
         return access.refusal(of: .manage, on: state.name, state.definition, for: session.principal)
@@ -185,7 +189,8 @@ extension Shard {
     /// Stops following a topic if the session no longer has the permission.
     mutating func checkFeedAccess(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         // The topic may have been deleted since the check began, and another topic may have reused its index.
-        guard sessions[ifOpen: sessionIndex]?.feeds[topic] != nil, let refusal = followRefusal(sessionIndex, topic) else { return }
+        guard sessions[ifOpen: sessionIndex]?.feeds[topic] != nil, let refusal = followRefusal(sessionIndex, topic)
+        else { return }
         endFeed(sessionIndex, topic, telling: refusal, &turn)
     }
 
@@ -204,7 +209,8 @@ extension Shard {
     /// Called when a token is about to expire, and when it has expired. If the wall clock was set back in the meantime,
     /// the token is valid for longer.
     mutating func tokenIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
-        guard let sessionIndex = sessions.index(of: connection), let expiry = sessions[sessionIndex].principal.expiry else { return }
+        guard let sessionIndex = sessions.index(of: connection), let expiry = sessions[sessionIndex].principal.expiry
+        else { return }
         guard expiry > turn.now.wall else {
             return turn.emit(.close(connection, code: 1008, reason: "AUTH_EXPIRED: the token has expired"))
         }

@@ -48,7 +48,8 @@ extension Expiries.Item {
     /// An event loop uses each number only once.
     fileprivate var order: UInt64 {
         switch self {
-        case .request(let number), .openRequest(_, let number), .openDelivery(_, let number), .flight(let number): number
+        case .request(let number), .openRequest(_, let number), .openDelivery(_, let number), .flight(let number):
+            number
         }
     }
 }

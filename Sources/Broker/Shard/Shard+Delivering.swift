@@ -130,7 +130,9 @@ extension Shard {
     mutating func noticeIsDue(
         _ connection: ConnectionID, _ topic: TopicIndex, _ turn: inout Turn
     ) {
-        guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].feeds[topic] != nil else { return }
+        guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].feeds[topic] != nil else {
+            return
+        }
         sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = false
         if sessions[sessionIndex].isCongested, !sessions[sessionIndex].feeds[topic]!.unseen.offsets.isEmpty {
             // The connection has no room for the notice now. It receives the notice with its next page, or when this

@@ -21,7 +21,8 @@ struct PublishBatch {
 extension Shard {
     /// Checks a publish and adds it to the batch.
     mutating func stage(
-        _ publish: Command.Publish, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ batch: inout PublishBatch, _ turn: inout Turn
+        _ publish: Command.Publish, _ reference: RequestReference, _ sessionIndex: SessionIndex,
+        _ batch: inout PublishBatch, _ turn: inout Turn
     ) {
         var refusal = check(publish, sessionIndex, &turn)
         var (key, payload, row): (String?, [UInt8], RowDraft?) = (publish.key, publish.payload, nil)
@@ -133,7 +134,9 @@ extension Shard {
             return error
         }
         let definition = topics[topic].definition
-        if let refusal = access.refusal(of: .write, on: publish.topic, definition, for: sessions[sessionIndex].principal) {
+        if let refusal = access.refusal(
+            of: .write, on: publish.topic, definition, for: sessions[sessionIndex].principal)
+        {
             return refusal
         }
         if publish.isFromDatabase, definition.kind == .stream {

@@ -95,7 +95,8 @@ extension Shard {
         if sessions[sessionIndex].pendingCount >= settings.pendingRequestsPerConnection { return .rateLimited }
         if case .authenticate = command {
             // An unauthenticated client can have only one token checked at a time.
-            return sessions[sessionIndex].isUnauthenticated && sessions[sessionIndex].pendingCount > 0 ? .rateLimited : nil
+            return sessions[sessionIndex].isUnauthenticated && sessions[sessionIndex].pendingCount > 0
+                ? .rateLimited : nil
         }
         if sessions[sessionIndex].isUnauthenticated { return .authenticationRequired }
         if let expiry = sessions[sessionIndex].principal.expiry, expiry <= now.wall { return .authenticationExpired }

@@ -36,7 +36,9 @@ extension Shard {
             guard case .success(let report) = result else { return }
             for connection in followers {
                 // Stale metrics are useless, so a congested connection skips this report.
-                guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else { continue }
+                guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else {
+                    continue
+                }
                 turn.emit(.notify(connection, .figures(report)))
             }
         case .trace(let number): traceReported(number, result, &turn)

@@ -3,7 +3,8 @@ import Model
 extension Shard {
     /// Makes a subscription to one topic live. The client receives first the reply, then the gaps, then the messages.
     mutating func activate(_ id: SubscribeTask.ID, _ turn: inout Turn) {
-        guard let task = tasks[id], let sessionIndex = sessions.index(of: task.connection), let name = task.filter.exact else {
+        guard let task = tasks[id], let sessionIndex = sessions.index(of: task.connection), let name = task.filter.exact
+        else {
             return
         }
         guard let topic = topics.index(of: name) else { return abandon(id, .topicUnknown(name), &turn) }
@@ -48,7 +49,8 @@ extension Shard {
         return TopicPage(cursor: cursor)
     }
 
-    private func activationRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
+    private func activationRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal?
+    {
         if let refusal = readRefusal(sessionIndex, topic) { return refusal }
         // Permissions may have changed while the subscription waited for the other nodes.
         if task.group != nil, let refusal = consumeRefusal(sessionIndex, topic) { return refusal }
@@ -72,7 +74,9 @@ extension Shard {
             selector: selector, holdsInterest: task.holdsInterest, presence: task.presence,
             responds: task.responds, isMember: task.group != nil)
         if task.filter.exact == nil, let cursors = task.places {
-            subscription.pendingCursors = cursors.filter { task.filter.matches($0.key) && topics.index(of: $0.key) == nil }
+            subscription.pendingCursors = cursors.filter {
+                task.filter.matches($0.key) && topics.index(of: $0.key) == nil
+            }
         }
         sessions[sessionIndex].pendingCursorEntries += subscription.pendingCursors.entryCount
         if let replaced = sessions[sessionIndex].subscriptions.updateValue(subscription, forKey: task.filter) {
@@ -102,7 +106,8 @@ extension Shard {
     ///
     /// - Parameter isHeld: whether messages are held back until the reader is released.
     mutating func beginReading(
-        from page: TopicPage, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex, isHeld: Bool = false,
+        from page: TopicPage, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
+        isHeld: Bool = false,
         _ turn: inout Turn
     ) {
         let selectors = selectors(sessionIndex, topics[topic].name)
@@ -166,7 +171,10 @@ extension Shard {
         let isHeld = gather(topic, name, sessionIndex)
         var place: Cursor?
         for filter in filters {
-            guard let pendingCursors = sessions[sessionIndex].subscriptions[filter]?.pendingCursors.removeValue(forKey: name) else { continue }
+            guard
+                let pendingCursors = sessions[sessionIndex].subscriptions[filter]?.pendingCursors.removeValue(
+                    forKey: name)
+            else { continue }
             sessions[sessionIndex].pendingCursorEntries -= 1 + pendingCursors.entryCount
             place = pendingCursors
         }

@@ -126,7 +126,9 @@ extension Shard {
         if let announcement = task.interest { interests.stopWaiting(for: announcement, &turn) }
         if let sessionIndex = sessions.index(of: task.connection) {
             sessions[sessionIndex].tasks[task.filter]?.remove(id)
-            if sessions[sessionIndex].tasks[task.filter]?.isEmpty == true { sessions[sessionIndex].tasks[task.filter] = nil }
+            if sessions[sessionIndex].tasks[task.filter]?.isEmpty == true {
+                sessions[sessionIndex].tasks[task.filter] = nil
+            }
             sessions[sessionIndex].pendingCursorEntries -= task.entryCount
             sessions[sessions.root(of: sessionIndex)].selectors.release(task.selector)
         }
@@ -148,7 +150,9 @@ extension Shard {
             memberships.leave(name, sessions[sessionIndex].participant, &turn)
         }
         sessions.completeDeferredReply(of: task.connection)
-        if let sessionIndex = sessions.index(of: task.connection) { noteRefusal(of: task.filter, refusal, sessionIndex, &turn) }
+        if let sessionIndex = sessions.index(of: task.connection) {
+            noteRefusal(of: task.filter, refusal, sessionIndex, &turn)
+        }
         turn.refuse(refusal, task.connection, task.reference)
     }
 
@@ -222,7 +226,8 @@ extension Shard {
             }
             guard let start = task.start(of: definition) else { continue }
             tasks[id]!.unresolved[definition.name] = definition.generation
-            sessions[sessionIndex].reads.enqueue(.resolve(id, definition.name, generation: definition.generation, start))
+            sessions[sessionIndex].reads.enqueue(
+                .resolve(id, definition.name, generation: definition.generation, start))
         }
         startReads(sessionIndex, &turn)
         return found
@@ -288,7 +293,8 @@ extension Shard {
 
     /// Handles the log's answer about the start position in one topic.
     mutating func resolved(
-        _ id: SubscribeTask.ID, _ name: TopicName, _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex, _ turn: inout Turn
+        _ id: SubscribeTask.ID, _ name: TopicName, _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
     ) {
         guard let generation = tasks[id]?.unresolved.removeValue(forKey: name) else { return }
         switch result {

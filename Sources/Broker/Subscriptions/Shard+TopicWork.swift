@@ -193,7 +193,9 @@ extension Shard {
         if !task.resolved.isEmpty {
             for topic in found { missed = missed.addingWithSaturation(page(of: task, topic)?.missed ?? 0) }
         }
-        let cursors = found.map { (topic: topics[$0].name, cursor: summary(of: currentCursor(sessionIndex, $0), $0, for: task)) }
+        let cursors = found.map {
+            (topic: topics[$0].name, cursor: summary(of: currentCursor(sessionIndex, $0), $0, for: task))
+        }
         let reply = Reply.subscribed(task.filter, cursors: cursors, recovered: missed == 0, missed: missed)
         sessions[sessionIndex].completeDeferredReply()
         turn.answer(reply, connection, task.reference)

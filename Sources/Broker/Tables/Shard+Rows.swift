@@ -97,7 +97,8 @@ extension Shard {
         switch result {
         case .failure(let refusal): turn.refuse(refusal, connection, reference)
         case .success(let page):
-            guard let item = page.messages.first, let message = item.record.message, isReadable(item, message, sessionIndex)
+            guard let item = page.messages.first, let message = item.record.message,
+                isReadable(item, message, sessionIndex)
             else { return turn.refuse(.rowUnknown(name, key), connection, reference) }
             turn.answer(.row(name, item), connection, reference)
         }

@@ -99,7 +99,9 @@ extension Shard {
 
     /// Resumes listing topics. Returns false if the session has reached its limit of names per turn and must yield to
     /// other sessions.
-    mutating func continueListing(with listing: inout TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
+    mutating func continueListing(with listing: inout TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn)
+        -> Bool
+    {
         let (list, connection) = (listing.list, sessions[sessionIndex].connection)
         let limit = settings.namesPerTurn - sessions[sessionIndex].reads.namesChecked
         var (count, more) = (0, false)

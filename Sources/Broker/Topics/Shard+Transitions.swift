@@ -78,7 +78,9 @@ extension Shard {
         guard let name = topics[ifKnown: topic]?.name else { return }
         var joined: Set<ConnectionID> = []
         for connection in subscriptions.wildcards(matching: name).flatMap(\.value) {
-            guard joined.insert(connection).inserted, let sessionIndex = sessions.index(of: connection) else { continue }
+            guard joined.insert(connection).inserted, let sessionIndex = sessions.index(of: connection) else {
+                continue
+            }
             joinByWildcard(sessionIndex, topic, isNew: isNew, &turn)
         }
     }

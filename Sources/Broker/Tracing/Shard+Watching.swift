@@ -76,7 +76,8 @@ extension Shard {
         var events = storage.map { sessionIndex in
             let filters = sessions[sessionIndex].subscriptions.keys(upTo: SessionSummary.filterLimit).sorted()
             let words = Self.words(for: filters, of: sessions[sessionIndex].subscriptions.count)
-            return event(.subscriber, at: now.wall, nil, client(sessionIndex), .connected, "it has subscribed to \(words)")
+            return event(
+                .subscriber, at: now.wall, nil, client(sessionIndex), .connected, "it has subscribed to \(words)")
         }
         if storage.isEmpty, let entry = sessions.ended.last(of: user) { events.append(closed(entry, nil)) }
         if sessions.count(of: user) > storage.count {
@@ -122,7 +123,9 @@ extension Shard {
     }
 
     /// Remembers that a subscription was refused, and reports it to traces.
-    mutating func noteRefusal(of filter: TopicFilter, _ refusal: Refusal, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    mutating func noteRefusal(
+        of filter: TopicFilter, _ refusal: Refusal, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
         let refused = RefusedSubscription(
             time: turn.now.wall, filter: filter, reason: refusal.sentence, client: client(sessionIndex))
         tracing.refusals.append(refused)
@@ -209,7 +212,8 @@ extension Shard {
         let session = sessions[sessionIndex]
         guard let topic = topics.index(of: name) else {
             return (
-                .unsubscribed, "the topic does not exist; it has subscribed to \(subscriptions(of: sessionIndex, near: name))"
+                .unsubscribed,
+                "the topic does not exist; it has subscribed to \(subscriptions(of: sessionIndex, near: name))"
             )
         }
         if let feed = session.feeds[topic] {
@@ -413,7 +417,8 @@ extension Shard {
             for sessionIndex in storage.prefix(Self.subscriberLimit) {
                 // If a user is traced in all topics, only topics that the user has subscribed to are reported.
                 let isWanted =
-                    sessions[sessionIndex].feeds[topic] != nil || !wildcards(sessionIndex, matching: message.topic).isEmpty
+                    sessions[sessionIndex].feeds[topic] != nil
+                    || !wildcards(sessionIndex, matching: message.topic).isEmpty
                 guard subject.topic != nil || isWanted else { continue }
                 let (outcome, reason) = outcome(of: item, &selected, sessionIndex, topic)
                 events.append(event(.delivery, at: turn.now.wall, message.topic, client(sessionIndex), outcome, reason))
@@ -457,7 +462,8 @@ extension Shard {
 
     /// Reports the messages that a slow session receives from the log, and those that are missing there.
     mutating func trace(
-        _ items: some Collection<Sequenced>, _ gaps: [Gap] = [], fromLogTo sessionIndex: SessionIndex, _ topic: TopicIndex,
+        _ items: some Collection<Sequenced>, _ gaps: [Gap] = [], fromLogTo sessionIndex: SessionIndex,
+        _ topic: TopicIndex,
         _ turn: inout Turn
     ) {
         guard let name = topics[ifKnown: topic]?.name, let feed = sessions[sessionIndex].feeds[topic] else { return }
@@ -507,7 +513,8 @@ extension Shard {
         for index in tracing.watches.indices {
             let subject = tracing.watches[index].subject
             let name = subject.topic?.exact
-            let isFollower = name.flatMap { topics.index(of: $0) }.map { sessions[sessionIndex].feeds[$0] != nil } ?? false
+            let isFollower =
+                name.flatMap { topics.index(of: $0) }.map { sessions[sessionIndex].feeds[$0] != nil } ?? false
             guard subject.user.map({ $0 == client.user }) ?? isFollower else { continue }
             report([event(.closed, at: end.time, isFollower ? name : nil, client, nil, end.reason)], index, &turn)
         }

@@ -142,7 +142,8 @@ extension ByteReader {
             event.client = TraceEvent.Client(user: try string(), session: try string())
             if client > 1 {
                 event.client?.place = TraceEvent.Client.Place(
-                    loop: try count(upTo: ConnectionAddress.loopLimit), connection: try connection(), dialect: try string())
+                    loop: try count(upTo: ConnectionAddress.loopLimit), connection: try connection(),
+                    dialect: try string())
             }
         }
         if let outcome = try optional() {

@@ -176,7 +176,8 @@ extension Replication {
 
     /// Requests the missing messages of a peer's partition, which has messages up to `offset`.
     private mutating func noteGap(
-        _ place: MemoryPartition, through offset: UInt64, _ record: Record?, on index: LaneIndex, in turn: inout ReplicationTurn
+        _ place: MemoryPartition, through offset: UInt64, _ record: Record?, on index: LaneIndex,
+        in turn: inout ReplicationTurn
     ) {
         guard gaps.note(place, through: offset, record, of: lanes[index].run, in: &turn) else { return }
         fetchNext(from: lanes[index].peer, in: &turn)
@@ -186,7 +187,9 @@ extension Replication {
     ///
     /// If the peer was already forwarding a topic, any earlier messages that this node lacks are a gap. Otherwise, they
     /// predate the first subscriber, and this node does not need them.
-    private mutating func applyHighWatermarks(_ marks: [HighWatermark], on index: LaneIndex, in turn: inout ReplicationTurn) {
+    private mutating func applyHighWatermarks(
+        _ marks: [HighWatermark], on index: LaneIndex, in turn: inout ReplicationTurn
+    ) {
         var fresh: [HighWatermark] = []
         for mark in marks {
             if interests.hasForwarded(mark.topic, by: lanes[index].peer) {

@@ -97,7 +97,8 @@ extension Replication {
         send(0, body.bytes, on: index, in: &turn)
     }
 
-    private mutating func send(_ sequence: UInt64, _ body: [UInt8], on index: LaneIndex, in turn: inout ReplicationTurn) {
+    private mutating func send(_ sequence: UInt64, _ body: [UInt8], on index: LaneIndex, in turn: inout ReplicationTurn)
+    {
         let frame = lanes[index].frame(sequence, body, credit: credit(on: index))
         precondition(frame.count <= settings.frameLimit, "every frame fits the bus: its body takes nothing larger")
         turn.effects.append(.send(lanes[index].peer, frame))

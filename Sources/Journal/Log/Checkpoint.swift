@@ -34,7 +34,8 @@ struct Checkpoint: Sendable {
 
     func encode() -> [UInt8] {
         var writer = ByteWriter(reservingCapacity: 4_096)
-        let version: UInt8 = registry.isPurged ? 4 : !registry.schedules.isEmpty ? 3 : !registry.departed.isEmpty ? 2 : 1
+        let version: UInt8 =
+            registry.isPurged ? 4 : !registry.schedules.isEmpty ? 3 : !registry.departed.isEmpty ? 2 : 1
         writer.varint(lastSequence)
         writer.u64(durable.segment)
         writer.varint(UInt64(durable.length))

@@ -109,7 +109,9 @@ extension Log {
         switch record.body {
         case .message(let message):
             if message.messageID != nil { recentIDs.add(record.time, sequence: sequence) }
-            index(message, of: record, sequence: sequence, in: number, position: position, size: size, holeAfter: holeAfter)
+            index(
+                message, of: record, sequence: sequence, in: number, position: position, size: size,
+                holeAfter: holeAfter)
         case .topic(let change):
             registry.merge(change, stamp: Stamp(time: record.time, origin: record.origin))
             dropEnded(change.name)
@@ -142,7 +144,9 @@ extension Log {
             if isNew { segments[number].liveBytes += size }
         } else if registry.ended(message.topic) < message.generation {
             topics[key] = MessageIndex(deduplication: deduplication)
-            index(message, of: record, sequence: sequence, in: number, position: position, size: size, holeAfter: holeAfter)
+            index(
+                message, of: record, sequence: sequence, in: number, position: position, size: size,
+                holeAfter: holeAfter)
         }
     }
 

@@ -6,7 +6,8 @@ extension Recovery {
     func contents(of firstSequence: UInt64) throws(LogError) -> [UInt8] {
         try storage { storage throws(StorageError) in
             let name = SegmentFormat.name(of: firstSequence)
-            return missing.contains(firstSequence) ? [] : try storage.read(name, at: 0, count: try storage.size(of: name))
+            return missing.contains(firstSequence)
+                ? [] : try storage.read(name, at: 0, count: try storage.size(of: name))
         }
     }
 
@@ -166,7 +167,8 @@ extension Recovery {
     mutating func addRecentMessage(_ record: Record) {
         guard let message = record.message, let key = RepeatKey(message) else { return }
         recovered.recent.append(
-            RecentMessage(key: key, partition: record.partition(of: message), offset: message.offset, time: record.time))
+            RecentMessage(key: key, partition: record.partition(of: message), offset: message.offset, time: record.time)
+        )
         if recovered.recent.count > 2 * log.settings.recentLimit { trimRecent() }
     }
 }

@@ -53,7 +53,9 @@ struct RowHeads: Sendable {
     }
 
     /// Adds a version. Returns whether it is the newest one, and who could read the version that it replaced.
-    mutating func merge(_ head: RowHead, key: String, in table: TopicGeneration) -> (isNewest: Bool, replaced: FormerReaders) {
+    mutating func merge(_ head: RowHead, key: String, in table: TopicGeneration) -> (
+        isNewest: Bool, replaced: FormerReaders
+    ) {
         let known = tables[table]?[key]
         if let known, known.rank >= head.rank { return (false, .nobody) }
         tables[table, default: [:]][key] = head

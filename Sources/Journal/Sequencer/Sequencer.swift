@@ -91,7 +91,9 @@ package struct Sequencer: Sendable {
         if let known, known.partition.origin == origin || !draft.needsOwnRecord {
             return .success(known.asRepeat(sequence: known.sequence))
         }
-        if let key, let known, let duplicate = recent.duplicate(of: key) { return .success(known.asRepeat(sequence: duplicate)) }
+        if let key, let known, let duplicate = recent.duplicate(of: key) {
+            return .success(known.asRepeat(sequence: duplicate))
+        }
         let place = TopicGeneration(name: draft.topic, generation: topic.generation)
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
@@ -260,7 +262,9 @@ package struct Sequencer: Sendable {
     /// A system record without a position comes from a snapshot. It is merged by its time and origin.
     ///
     /// - Parameter isSyncDeferred: true if no publisher is waiting for the record to be synced.
-    package mutating func admit(_ record: Record, isSyncDeferred: Bool = false, at wall: WallTime, into batch: inout [Sequenced]) -> Admission {
+    package mutating func admit(
+        _ record: Record, isSyncDeferred: Bool = false, at wall: WallTime, into batch: inout [Sequenced]
+    ) -> Admission {
         guard record.origin != origin else { return .known }
         if record.position == 0 { return admitWithoutPosition(record, at: wall, into: &batch) }
         let held = vector[record.origin, record.slot]
@@ -338,7 +342,9 @@ package struct Sequencer: Sendable {
         return .taken
     }
 
-    private mutating func appendPeerRecord(_ record: Record, isSyncDeferred: Bool = false, at wall: WallTime, into batch: inout [Sequenced]) {
+    private mutating func appendPeerRecord(
+        _ record: Record, isSyncDeferred: Bool = false, at wall: WallTime, into batch: inout [Sequenced]
+    ) {
         clock.observe(record.time, at: wall)
         sequence += 1
         let stamp = Stamp(time: record.time, origin: record.origin)
@@ -353,7 +359,8 @@ package struct Sequencer: Sendable {
                 Sequenced(
                     sequence: sequence, record: record,
                     isSilent: row.map { !$0.isNewest || isOver } ?? (visibility != .shown),
-                    isEarlierCopy: visibility == .earlierCopy, isSyncDeferred: isSyncDeferred, replacedReaders: row?.replaced))
+                    isEarlierCopy: visibility == .earlierCopy, isSyncDeferred: isSyncDeferred,
+                    replacedReaders: row?.replaced))
         case .topic(let change):
             let transition = registry.merge(change, stamp: stamp).map { withHeads($0) }
             if let transition { forgetEnded(transition) }

@@ -31,7 +31,9 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         case groupMember = 3
 
         /// The lowest protocol version that supports this kind.
-        package var needs: UInt8 { rawValue >= Self.responder.rawValue ? WireVersions.peerMessages : WireVersions.presence }
+        package var needs: UInt8 {
+            rawValue >= Self.responder.rawValue ? WireVersions.peerMessages : WireVersions.presence
+        }
     }
 
     package init(kind: Kind, topic: TopicName) {

@@ -35,7 +35,9 @@ package struct HostNames: Sendable {
     /// dot.
     private static func canonical(_ authority: String) -> String {
         var host = authority.lowercased()[...]
-        if host.utf8.contains(UInt8(ascii: "/")), let scheme = host.range(of: "://") { host = host[scheme.upperBound...] }
+        if host.utf8.contains(UInt8(ascii: "/")), let scheme = host.range(of: "://") {
+            host = host[scheme.upperBound...]
+        }
         if host.hasPrefix("["), let end = host.firstIndex(of: "]") {
             let port = host[end...].dropFirst()
             // If anything other than a port follows the bracket, the text is not a valid host and matches no name.

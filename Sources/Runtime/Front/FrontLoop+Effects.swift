@@ -36,7 +36,8 @@ extension FrontLoop {
         case .announce(let changes): services.announce(changes)
         case .confirmAnnouncements(let id):
             services.confirmAnnouncements(loop: index) { [port] in port.run { $0.interestConfirmed(id) } }
-        case .peerMessage(let peerMessage, let node, let loop): services.send(peerMessage, to: node, loop: loop, from: index)
+        case .peerMessage(let peerMessage, let node, let loop):
+            services.send(peerMessage, to: node, loop: loop, from: index)
         case .presence(let id, let topic, let limit):
             services.presence(of: topic, limit: limit) { [port] result in port.run { $0.presenceListed(id, result) } }
         case .hold(let connection): client(connection)?.pauseReading()

@@ -80,7 +80,8 @@ extension FrontFigures {
             Metric(
                 "roost_client_messages_total", .counter, help: "Messages received from clients.",
                 counters[.messagesReceived]),
-            Metric("roost_client_bytes_total", .counter, help: "Bytes received from clients.", counters[.bytesReceived]),
+            Metric(
+                "roost_client_bytes_total", .counter, help: "Bytes received from clients.", counters[.bytesReceived]),
             Metric("roost_frames_sent_total", .counter, help: "Frames sent to clients.", counters[.framesSent]),
             Metric("roost_bytes_sent_total", .counter, help: "Bytes sent to clients.", counters[.bytesSent]),
             Metric(

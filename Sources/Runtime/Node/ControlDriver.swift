@@ -327,7 +327,8 @@ package final class ControlDriver: Sendable {
                 let confirmed = confirmations.withLock { $0.removeValue(forKey: id) }
                 confirmed?()
             case .replication(.peerMessage(let loop, let bytes, let peer)): host.deliver(bytes, to: loop, from: peer)
-            case .replication(.peerMessageReturned(let envelope)): host.deliver(envelope.bytes, to: envelope.sender, from: nil)
+            case .replication(.peerMessageReturned(let envelope)):
+                host.deliver(envelope.bytes, to: envelope.sender, from: nil)
             case .replication(.presence): preconditionFailure("presence is handled by the control plane")
             case .replication(.cycle(let peer)): host.bus.reconnect(peer)
             case .replication(.laneDown(let peer)):

@@ -66,7 +66,8 @@ extension Engine: NodeServices {
             loops[loop]?.deliver(peerMessage)
         } else {
             let envelope = Envelope(
-                to: node, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, needs: peerMessage.needs, peerMessage.encoded)
+                to: node, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, needs: peerMessage.needs,
+                peerMessage.encoded)
             control.post(.peerMessage(envelope))
         }
     }

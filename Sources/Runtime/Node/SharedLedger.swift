@@ -134,7 +134,9 @@ package final class SharedLedger: Sendable {
         state.withLock { $0.mailboxes.drain(loop, atMost: count) }
     }
 
-    func drainMailboxWithHeads(_ loop: Int, of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced]) {
+    func drainMailboxWithHeads(_ loop: Int, of topics: [TopicName]) -> (
+        heads: [Cursor], sequence: UInt64, batch: [Sequenced]
+    ) {
         state.withLock { state in
             (topics.map { state.sequencer.heads(of: $0) }, state.sequencer.sequence, state.mailboxes.drain(loop))
         }
@@ -207,7 +209,9 @@ package final class LoopLedger: Ledger, Sendable {
 
     package func drainMailbox() -> [Sequenced] { shared.drainMailbox(loop) }
 
-    package func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) { shared.drainMailbox(loop, atMost: count) }
+    package func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) {
+        shared.drainMailbox(loop, atMost: count)
+    }
 
     package func heads(of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced]) {
         shared.drainMailboxWithHeads(loop, of: topics)
@@ -257,7 +261,9 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     package func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64) {
         let now = shared.now
         return shared.sequence(from: nil) { sequencer, batch in
-            let taken = records.map { sequencer.admit($0, isSyncDeferred: isSyncDeferred, at: now, into: &batch) == .taken }
+            let taken = records.map {
+                sequencer.admit($0, isSyncDeferred: isSyncDeferred, at: now, into: &batch) == .taken
+            }
             return (taken, sequencer.sequence)
         }
     }

@@ -18,7 +18,10 @@ final class BenchLedger: ReplicaLedger {
     var wall: WallTime { WallTime(milliseconds: 1_000) }
 
     func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64) {
-        let taken = records.map { sequencer.admit($0, isSyncDeferred: isSyncDeferred, at: WallTime(milliseconds: 1_000), into: &batch) == .taken }
+        let taken = records.map {
+            sequencer.admit($0, isSyncDeferred: isSyncDeferred, at: WallTime(milliseconds: 1_000), into: &batch)
+                == .taken
+        }
         return (taken, sequencer.sequence)
     }
 
@@ -30,7 +33,9 @@ final class BenchLedger: ReplicaLedger {
 
     func learn(_ clock: WallTime, of peer: NodeID) { sequencer.learn(clock, of: peer, at: wall) }
 
-    func highWatermark(of place: MemoryPartition) -> UInt64? { sequencer.highWatermark(of: place.topic, place.partition) }
+    func highWatermark(of place: MemoryPartition) -> UInt64? {
+        sequencer.highWatermark(of: place.topic, place.partition)
+    }
 
     func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
         let filters = FilterTree(filters)

@@ -59,7 +59,9 @@ struct SendWindowTests {
     @Test("returns the peer messages that were not received and that their senders want back")
     func removeReturnable() {
         var window = SendWindow(at: .zero)
-        for (text, removeReturnable) in [("a", .unconfirmed), ("b", .unconfirmed), ("c", .never)] as [(String, ReturnPolicy)] {
+        for (text, removeReturnable) in [("a", .unconfirmed), ("b", .unconfirmed), ("c", .never)]
+            as [(String, ReturnPolicy)]
+        {
             _ = window.append(body(text, removeReturnable), ownThrough: 0, presence: 0, at: .zero)
         }
         _ = window.acknowledge(received: 1, durable: 0, at: .zero)
@@ -120,7 +122,8 @@ struct PeerReadsTests {
         reads.pullFailed(origin)
         #expect(reads.nextPull(byteLimit: 1)?.from == 9)
         #expect(reads.makeItems(chunk(next: 12, isAtEnd: true), of: origin)?.count == 2)
-        #expect(reads.nextPull(byteLimit: 1) == nil && reads.makeItems(chunk(next: 12, isAtEnd: true), of: origin) == nil)
+        #expect(
+            reads.nextPull(byteLimit: 1) == nil && reads.makeItems(chunk(next: 12, isAtEnd: true), of: origin) == nil)
     }
 
     @Test("gives only the run that the peer has lost, and says when that was all")

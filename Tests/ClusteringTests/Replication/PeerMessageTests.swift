@@ -145,7 +145,8 @@ struct PeerMessageTests {
         func lost() -> [String] { bench.left.lost.map { String(decoding: $0.bytes, as: UTF8.self) } }
         // The right node receives nothing more from the left one. It makes no difference whether the left node still
         // receives frames.
-        for (text, removeReturnable) in [("a", .never), ("b", .unsent), ("c", .unconfirmed)] as [(String, ReturnPolicy)] {
+        for (text, removeReturnable) in [("a", .never), ("b", .unsent), ("c", .unconfirmed)] as [(String, ReturnPolicy)]
+        {
             route(text, removeReturnable, at: .milliseconds(10))
         }
         bench.left.frames = []
@@ -153,7 +154,8 @@ struct PeerMessageTests {
         #expect(lost().isEmpty && bench.left.replication.livingPeers.unreachable.isEmpty)
         pass(&bench, from: .milliseconds(1_875), to: .seconds(3), losingRight: true, losingLeft: !isHeard)
         #expect(lost() == ["c"] && bench.left.replication.livingPeers.unreachable == [right])
-        for (text, removeReturnable) in [("d", .never), ("e", .unsent), ("f", .unconfirmed)] as [(String, ReturnPolicy)] {
+        for (text, removeReturnable) in [("d", .never), ("e", .unsent), ("f", .unconfirmed)] as [(String, ReturnPolicy)]
+        {
             route(text, removeReturnable, at: .seconds(3))
         }
         bench.left.frames = []

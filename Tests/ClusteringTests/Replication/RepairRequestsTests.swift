@@ -57,7 +57,8 @@ struct RepairRequestsTests {
         var requests = RepairRequests()
         requests.add([run(1...3)], at: .zero)
         func outcomes(after time: Duration) -> [RepairOutcome] {
-            requests.removeCompleted(holders: [second], reachable: [], timeout: timeout, at: .zero + time).map(\.outcome)
+            requests.removeCompleted(holders: [second], reachable: [], timeout: timeout, at: .zero + time).map(
+                \.outcome)
         }
         #expect(outcomes(after: timeout - .milliseconds(1)).isEmpty)
         #expect(outcomes(after: timeout) == [.unavailable])

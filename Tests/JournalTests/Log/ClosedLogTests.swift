@@ -16,7 +16,8 @@ struct ClosedLogTests {
         for number in 0..<80 as Range<UInt64> {
             try log.store([
                 author.message(time: 1_000 + number, id: "m\(number)"),
-                author.message(.second, time: 1_500 + number, expiry: number % 3 == 0 ? 90_000 : nil, id: "m\(number / 2)"),
+                author.message(
+                    .second, time: 1_500 + number, expiry: number % 3 == 0 ? 90_000 : nil, id: "m\(number / 2)"),
                 author.row("k\(number % 5)", number + 1, topic: Self.table, payload: "\(number)"),
             ])
         }

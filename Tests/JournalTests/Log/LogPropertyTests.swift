@@ -50,7 +50,8 @@ struct LogPropertyTests {
             // With small segments a page has few messages, because it needs many files.
             while page.more {
                 let next = try run.log.follow(topic, cursor: page.cursor, after: page.reached)
-                page = TopicPage(messages: page.messages + next.messages, gaps: page.gaps + next.gaps, cursor: next.cursor,
+                page = TopicPage(
+                    messages: page.messages + next.messages, gaps: page.gaps + next.gaps, cursor: next.cursor,
                     reached: next.reached, more: next.more)
             }
             #expect(page.sequences == expected.map(\.sequence), "seed \(seed)")

@@ -29,7 +29,8 @@ struct RepairTests {
             var from: UInt64 = 0
             while true {
                 let chunk = try holder.scan(JournalRead(run, from: from, byteLimit: 200))
-                log.repair(chunk.items.compactMap { item in if case .record(let record) = item { record } else { nil } })
+                log.repair(
+                    chunk.items.compactMap { item in if case .record(let record) = item { record } else { nil } })
                 if chunk.isAtEnd { break }
                 from = chunk.next
             }
@@ -132,7 +133,8 @@ struct RepairTests {
         #expect(try log.follow(after: 35).sequences == [36, 37, 38, 39, 40, 41])
         for waits in [false, true] {
             let row = TopicRead(
-                topic: .news, generation: 1, mode: .row("a", through: 0), messageLimit: 1, byteLimit: 1, waitsForRepairs: waits)
+                topic: .news, generation: 1, mode: .row("a", through: 0), messageLimit: 1, byteLimit: 1,
+                waitsForRepairs: waits)
             #expect(try log.read(row, at: .at(2_000))?.messages.isEmpty == (waits ? nil : true))
         }
         let before = log.repairVersion

@@ -17,7 +17,8 @@ struct RowTests {
         var sequencer = Sequencer(start: SequencerStart(origin: own), settings: settings)
         var batch: [Sequenced] = []
         _ = try sequencer.create(
-            table, kind: .table, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: wall, into: &batch
+            table, kind: .table, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: wall,
+            into: &batch
         ).get()
         return sequencer
     }
@@ -34,14 +35,16 @@ struct RowTests {
 
     /// A peer's version of a row. `time` is in milliseconds after the test's own time.
     private func record(
-        _ key: String, revision: UInt64, position: UInt64, after milliseconds: Int64, payload: String = "9", id: String? = nil
+        _ key: String, revision: UInt64, position: UInt64, after milliseconds: Int64, payload: String = "9",
+        id: String? = nil
     ) -> Record {
         Record(
             origin: peer, slot: Slot(of: table), position: position,
             time: HybridTime(milliseconds: UInt64(wall.milliseconds + milliseconds)), seen: 0,
             body: .message(
                 Message(
-                    topic: table, generation: 1, offset: position, event: "update", key: key, publisher: "ada", source: "p",
+                    topic: table, generation: 1, offset: position, event: "update", key: key, publisher: "ada",
+                    source: "p",
                     messageID: id, expiry: nil, payload: Array(payload.utf8), row: RowVersion(revision: revision))))
     }
 
@@ -87,10 +90,12 @@ struct RowTests {
     func rights() throws {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
         #expect(
-            sequencer.publish(draft("a", "1", rights: .update), at: wall, into: &batch) == .failure(.rowForbidden(.create)))
+            sequencer.publish(draft("a", "1", rights: .update), at: wall, into: &batch)
+                == .failure(.rowForbidden(.create)))
         _ = try sequencer.publish(draft("a", "1", rights: .create), at: wall, into: &batch).get()
         #expect(
-            sequencer.publish(draft("a", "2", rights: .create), at: wall, into: &batch) == .failure(.rowForbidden(.update)))
+            sequencer.publish(draft("a", "2", rights: .create), at: wall, into: &batch)
+                == .failure(.rowForbidden(.update)))
         #expect(
             sequencer.publish(draft("a", "null", rights: [.create, .update]), at: wall, into: &batch)
                 == .failure(.rowForbidden(.delete)))
@@ -111,7 +116,9 @@ struct RowTests {
         let staff = RowReaders(users: [], groups: ["staff"])
         _ = try sequencer.publish(draft("a", "3", readers: .changed(staff), writer: ann), at: wall, into: &batch).get()
         _ = try sequencer.publish(draft("a", "4", writer: bob), at: wall, into: &batch).get()
-        #expect(batch.last?.record.message?.row == RowVersion(revision: 4, readers: staff, former: .some(only.union(staff))))
+        #expect(
+            batch.last?.record.message?.row == RowVersion(revision: 4, readers: staff, former: .some(only.union(staff)))
+        )
         #expect(batch.last?.replacedReaders == .some(staff))
     }
 
@@ -133,9 +140,11 @@ struct RowTests {
     @Test("writes its own copy of a peer's row without replacing a newer version")
     func duplicate() throws {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
-        _ = sequencer.admit(record("a", revision: 1, position: 1, after: 0, payload: "1", id: "m"), at: wall, into: &batch)
+        _ = sequencer.admit(
+            record("a", revision: 1, position: 1, after: 0, payload: "1", id: "m"), at: wall, into: &batch)
         _ = try sequencer.publish(draft("a", "2"), at: wall, into: &batch).get()
-        let receipt = try sequencer.publish(draft("a", "1", id: "m", needsOwnRecord: true), at: wall, into: &batch).get()
+        let receipt = try sequencer.publish(draft("a", "1", id: "m", needsOwnRecord: true), at: wall, into: &batch)
+            .get()
         #expect(receipt.isRepeat && receipt.partition.origin == peer)
         #expect(batch.last?.record.message?.row?.revision == 0 && batch.last?.isSilent == true)
         _ = try sequencer.publish(draft("a", "3"), at: wall, into: &batch).get()

@@ -253,7 +253,8 @@ struct MessageIDTests {
         sequencer.learn(wall(10 - hour), of: peer.node, at: wall(10))
         #expect(sequencer.admit(message(1, id: "b", ahead: 10 - hour), at: wall(10), into: &batch) == .taken)
         batch.removeAll()
-        let receipt = try sequencer.publish(draft("b", needsOwnRecord: needsOwnRecord), at: wall(20), into: &batch).get()
+        let receipt = try sequencer.publish(draft("b", needsOwnRecord: needsOwnRecord), at: wall(20), into: &batch)
+            .get()
         #expect(receipt.isRepeat)
         // The copy has almost the same time as the original, so that all nodes recognize the duplicate.
         #expect(batch.map(\.record.time.wall) == (needsOwnRecord ? [wall(10 - hour)] : []))

@@ -119,7 +119,8 @@ extension World {
         let running = nodes.compactMap(\.process)
         for process in running.dropFirst() {
             if process.history(of: table) != running[0].history(of: table) {
-                differences.append("nodes \(running[0].node.index) and \(process.node.index) show other histories of \(table)")
+                differences.append(
+                    "nodes \(running[0].node.index) and \(process.node.index) show other histories of \(table)")
             }
             for key in keys where process.row(key, of: table) != running[0].row(key, of: table) {
                 differences.append(

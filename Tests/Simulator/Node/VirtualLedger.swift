@@ -47,7 +47,9 @@ final class VirtualLedger: ReplicaLedger {
 
     func learn(_ clock: WallTime, of peer: NodeID) { sequencer.learn(clock, of: peer, at: wall) }
 
-    func highWatermark(of place: MemoryPartition) -> UInt64? { sequencer.highWatermark(of: place.topic, place.partition) }
+    func highWatermark(of place: MemoryPartition) -> UInt64? {
+        sequencer.highWatermark(of: place.topic, place.partition)
+    }
 
     func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
         let filters = FilterTree(filters)

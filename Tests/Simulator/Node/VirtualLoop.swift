@@ -133,7 +133,9 @@ final class VirtualLoop {
         afterEffects { $0.shard.peersChanged(peers, at: $0.now, into: &$0.effects) }
     }
 
-    func receive(_ peerMessage: PeerMessage) { afterEffects { $0.shard.route(peerMessage, at: $0.now, into: &$0.effects) } }
+    func receive(_ peerMessage: PeerMessage) {
+        afterEffects { $0.shard.route(peerMessage, at: $0.now, into: &$0.effects) }
+    }
 
     func lost(_ peerMessage: PeerMessage) { afterEffects { $0.shard.lost(peerMessage, at: $0.now, into: &$0.effects) } }
 
@@ -259,7 +261,8 @@ final class VirtualLoop {
         case .confirmAnnouncements(let id):
             interests[id.rawValue] = id
             process.post(.confirmAnnouncements(loop: index, id: id.rawValue))
-        case .peerMessage(let peerMessage, let node, let loop): process.send(peerMessage, to: node, loop: loop, from: index)
+        case .peerMessage(let peerMessage, let node, let loop):
+            process.send(peerMessage, to: node, loop: loop, from: index)
         case .presence(let id, let topic, let limit):
             // Like the real control loop, answer after the earlier announcements are processed.
             process.after(.zero) { [weak self] in

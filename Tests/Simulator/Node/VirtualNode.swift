@@ -42,7 +42,9 @@ package final class VirtualNode {
         case overlooksRecords
 
         /// The bugs that the checks must find.
-        package static let harmful: [Flaw] = allCases.filter { $0 != .dropsMemoryRecordsOfFrames && $0 != .overlooksRecords }
+        package static let harmful: [Flaw] = allCases.filter {
+            $0 != .dropsMemoryRecordsOfFrames && $0 != .overlooksRecords
+        }
     }
 
     /// How a process ends.

@@ -73,7 +73,8 @@ extension VirtualProcess {
             return JournalName(origin: record.origin, slot: record.slot)
         }
         let index = frame.items.indices.first { index in
-            journal(frame.items[index]).map { name in frame.items[(index + 1)...].contains { journal($0) == name } } ?? false
+            journal(frame.items[index]).map { name in frame.items[(index + 1)...].contains { journal($0) == name } }
+                ?? false
         }
         guard let index else { return bytes }
         frame.items.remove(at: index)

@@ -118,7 +118,10 @@ package final class VirtualProcess {
     /// Sends a peer message to an event loop of any node, encoded as in the real node.
     func send(_ peerMessage: PeerMessage, to peer: NodeID, loop: Int, from sender: Int) {
         if peer == node.id { return front?.receive(peerMessage, loop: loop) ?? () }
-        post(.peerMessage(Envelope(to: peer, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, peerMessage.encoded)))
+        post(
+            .peerMessage(
+                Envelope(
+                    to: peer, loop: loop, from: sender, returnPolicy: peerMessage.returnPolicy, peerMessage.encoded)))
     }
 
     /// Registers filters of an event loop without any client.

@@ -49,7 +49,8 @@ extension Log {
         try writeCheckpoint()
         // After damage or on a full disk, no indexes are saved, and the next start reads the segments. The same applies
         // if a topic is partly in memory.
-        let isWhole = repairs.damaged.isEmpty && repairs.suspects.isEmpty && segments.all.allSatisfy { $0.holes.isEmpty }
+        let isWhole =
+            repairs.damaged.isEmpty && repairs.suspects.isEmpty && segments.all.allSatisfy { $0.holes.isEmpty }
         guard isWhole, !segments.isTailDirty, !reserve.isShort, !hasDividedTopics else { return }
         do {
             try writeIndexes()
@@ -68,7 +69,9 @@ extension Log {
     }
 
     private func writeIndexes() throws(StorageError) {
-        do { try storage.create(IndexFile.name) } catch StorageError.exists { try storage.truncate(IndexFile.name, to: 0) }
+        do { try storage.create(IndexFile.name) } catch StorageError.exists {
+            try storage.truncate(IndexFile.name, to: 0)
+        }
         let kept = topics.filter { $0.value.ring == nil }
         var head = ByteWriter(reservingCapacity: 65_536)
         head.varint(appendedThrough)

@@ -31,7 +31,9 @@ package struct CompactionTicket: Sendable {
             }
         } catch {
             outcome.error = error
-            if let draft = outcome.draft { do { try storage.remove(SegmentRewriting.draftName(of: draft.segment)) } catch {} }
+            if let draft = outcome.draft {
+                do { try storage.remove(SegmentRewriting.draftName(of: draft.segment)) } catch {}
+            }
             outcome.draft = nil
         }
         return outcome

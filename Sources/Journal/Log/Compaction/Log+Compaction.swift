@@ -125,7 +125,8 @@ extension Log {
         forgetEntries(of: number) { $0.flags.contains(.expired) || $0.flags.contains(.damaged) }
         for place in draft.places {
             let isLive =
-                topics[place.topic]?.move(place.partition, sequence: place.sequence, to: place.position, size: place.size)
+                topics[place.topic]?.move(
+                    place.partition, sequence: place.sequence, to: place.position, size: place.size)
             // The message was dropped after the ticket was created.
             if isLive != true { segments[number].liveBytes -= place.size }
         }

@@ -38,7 +38,8 @@ struct SegmentLengths: Equatable, Sendable {
 extension Log {
     /// The closed segments that are completely synced, oldest first.
     var closedSegments: [UInt32] {
-        segments.all.dropLast().filter { LogLocation(segment: $0.firstSequence, length: $0.size) <= durable }.map(\.number)
+        segments.all.dropLast().filter { LogLocation(segment: $0.firstSequence, length: $0.size) <= durable }.map(
+            \.number)
     }
 
     /// Writes the lengths of the closed segments, using the new length for `draft`. Call it before replacing that

@@ -220,7 +220,9 @@ struct MessageIndex: Sendable {
     /// the message is not retained.
     @discardableResult
     mutating func move(_ partition: Partition, sequence: UInt64, to position: Int, size: Int) -> Bool {
-        guard let number = self.number(known: partition), let index = partitions[number].index(of: sequence) else { return false }
+        guard let number = self.number(known: partition), let index = partitions[number].index(of: sequence) else {
+            return false
+        }
         var entry = partitions[number][index]
         let flags = entry.flags
         (entry.position, entry.size, entry.flags) = (UInt32(position), UInt32(size), flags.subtracting(.damaged))
@@ -248,7 +250,9 @@ struct MessageIndex: Sendable {
 
     /// The entry with this local sequence.
     func entry(of partition: Partition, sequence: UInt64) -> Entry? {
-        guard let number = self.number(known: partition), let index = partitions[number].index(of: sequence) else { return nil }
+        guard let number = self.number(known: partition), let index = partitions[number].index(of: sequence) else {
+            return nil
+        }
         return partitions[number][index]
     }
 

@@ -229,7 +229,8 @@ extension PartitionIndex {
             let length = segments[segment - 1]
             let (position, size) = (try reader.count(upTo: length), try reader.count(upTo: length))
             let payloadSize = try reader.count(upTo: length)
-            guard last.sequence < ByteReader.ordinalLimit, last.offset < ByteReader.ordinalLimit, position + size <= length
+            guard last.sequence < ByteReader.ordinalLimit, last.offset < ByteReader.ordinalLimit,
+                position + size <= length
             else { throw .invalid("place of a message") }
             storage.append(
                 Entry(

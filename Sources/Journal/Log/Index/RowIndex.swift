@@ -58,7 +58,11 @@ struct RowIndex: Sendable {
     /// Renumbers the partitions. Removes the rows in partitions that get no new number.
     mutating func renumber(_ numbers: [Int: Int]) {
         for (key, row) in rows {
-            if let number = numbers[row.place.partition] { rows[key]!.place.partition = number } else { rows[key] = nil }
+            if let number = numbers[row.place.partition] {
+                rows[key]!.place.partition = number
+            } else {
+                rows[key] = nil
+            }
         }
         for (sequence, item) in superseded { superseded[sequence] = numbers[item.partition].map { ($0, item.by) } }
     }

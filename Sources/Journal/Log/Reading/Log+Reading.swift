@@ -23,7 +23,8 @@ extension Log {
         switch read.mode {
         case .following(let cursor, let after, _):
             page = try SubscriberReader(
-                topic: topic, cursor: cursor, after: after, now: now, limits: PageLimits(read), isForGroup: read.isForGroup
+                topic: topic, cursor: cursor, after: after, now: now, limits: PageLimits(read),
+                isForGroup: read.isForGroup
             )
             .page(with: &reader, damaged: &damaged)
             if !page.more { page.reached = max(appendedThrough, after) }

@@ -106,7 +106,8 @@ extension Log {
             }
             page.places.append(
                 MessageLocation(
-                    sequence: entry.sequence, time: entry.time, offset: entry.offset, partition: Int32(number), file: file,
+                    sequence: entry.sequence, time: entry.time, offset: entry.offset, partition: Int32(number),
+                    file: file,
                     position: entry.position, size: entry.size, payloadSize: entry.payloadSize))
         }
         page.isAtEnd = walks.isEmpty

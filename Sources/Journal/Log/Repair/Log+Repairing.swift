@@ -201,7 +201,10 @@ extension Log {
             let gone = Set(chosen)
             waiting = waiting.indices.filter { !gone.contains($0) }.map { waiting[$0] }
         }
-        return (placed.sorted { $0.sequence < $1.sequence }, elsewhere + waiting.filter { $0.last.segment > segment.number }.map(\.record))
+        return (
+            placed.sorted { $0.sequence < $1.sequence },
+            elsewhere + waiting.filter { $0.last.segment > segment.number }.map(\.record)
+        )
     }
 
     /// The last location that may have contained a record.
