@@ -120,6 +120,7 @@ extension Shard {
                 let id = read(definition.name, definition.generation, mode, for: purpose, sessionIndex, &turn)
                 edit(sessionIndex, topic) { $0.read = id }
             case .answer(let reference, let purpose, let read):
+                sessions[sessionIndex].pendingCursorEntries -= read.excessEntryCount
                 start(read, for: purpose, reference, sessionIndex, &turn)
             case .list(var listing):
                 if continueListing(with: &listing, sessionIndex, &turn) { continue }

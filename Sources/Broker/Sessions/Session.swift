@@ -13,8 +13,7 @@ package struct Session {
     var subscriptions = SmallDictionary<TopicFilter, Subscription>()
     /// The subscriptions whose filters have a wildcard.
     var wildcards: Set<TopicFilter> = []
-    /// The number of stored cursors for topics that this loop does not know yet. While a subscription is being set up,
-    /// all cursors from the client count.
+    /// How many cursor entries count towards ``ShardSettings/pendingCursorEntriesPerConnection``.
     var pendingCursorEntries = 0
     /// The subscriptions that are being set up, by filter.
     var tasks: [TopicFilter: Set<SubscribeTask.ID>] = [:]
@@ -63,6 +62,11 @@ package struct Session {
         let isMember: Bool
         /// Start positions in topics that match the wildcard but are not known to this loop yet.
         var pendingCursors: [TopicName: Cursor] = [:]
+        /// The excess entries of the cursors from which the subscription started.
+        var excessEntryCount = 0
+
+        /// How many cursor entries count towards the session's limit.
+        var cursorEntryCount: Int { pendingCursors.entryCount + excessEntryCount }
     }
 
     /// A queued read.

@@ -10,7 +10,8 @@ package struct ShardSettings: Sendable {
     /// filters are checked for every message.
     package var selectorBytesPerConnection = 4_194_304
     /// The maximum number of `since` cursor entries that a connection's wildcard subscriptions can hold for topics that
-    /// this loop might not know yet; default 100,000. This is twice as many as fit into one message.
+    /// this loop might not know yet; default 100,000. This is twice as many as fit into one message. The
+    /// entries of any other cursor count too, except for its first 128.
     package var pendingCursorEntriesPerConnection = 100_000
     /// The maximum number of pending requests per connection; default 10,000.
     package var pendingRequestsPerConnection = 10_000

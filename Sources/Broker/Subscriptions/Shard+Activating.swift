@@ -73,14 +73,15 @@ extension Shard {
         var subscription = Session.Subscription(
             selector: selector, holdsInterest: task.holdsInterest, presence: task.presence,
             responds: task.responds, isMember: task.group != nil)
-        if task.filter.exact == nil, let cursors = task.places {
+        if task.filter.exact == nil, let cursors = task.since?.cursors {
             subscription.pendingCursors = cursors.filter {
                 task.filter.matches($0.key) && topics.index(of: $0.key) == nil
             }
         }
-        sessions[sessionIndex].pendingCursorEntries += subscription.pendingCursors.entryCount
+        subscription.excessEntryCount = task.since?.excessEntryCount(in: task.filter) ?? 0
+        sessions[sessionIndex].pendingCursorEntries += subscription.cursorEntryCount
         if let replaced = sessions[sessionIndex].subscriptions.updateValue(subscription, forKey: task.filter) {
-            sessions[sessionIndex].pendingCursorEntries -= replaced.pendingCursors.entryCount
+            sessions[sessionIndex].pendingCursorEntries -= replaced.cursorEntryCount
             sessions[sessions.root(of: sessionIndex)].selectors.release(replaced.selector)
             if replaced.holdsInterest { interests.release(task.filter, &turn) }
             return replaced.presence

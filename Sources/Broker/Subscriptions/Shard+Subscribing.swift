@@ -13,13 +13,17 @@ extension Shard {
         let selector = Result { () throws(Refusal) -> Selector in
             command.group == nil ? try Selector(command.conditions, limit: settings.selectorBytes) : .nothing
         }
+        let allEntries = command.since?.cursors?.entryCount ?? 0
         for filter in command.filters {
-            subscribe(filter, selector, command, reference, sessionIndex, &turn)
+            let since = filter.exact.map { command.since?.narrowed(to: $0) } ?? command.since
+            let entries = filter.exact == nil ? allEntries : since?.excessEntryCount(in: filter) ?? 0
+            subscribe(filter, selector, since: since, entries: entries, command, reference, sessionIndex, &turn)
         }
     }
 
+    /// - Parameter entries: how many cursor entries count towards the session's limit until the subscription is live.
     private mutating func subscribe(
-        _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, _ command: Command.Subscribe,
+        _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, since: Command.Since?, entries: Int, _ command: Command.Subscribe,
         _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
@@ -35,14 +39,15 @@ extension Shard {
             }
             if let refusal = groupRefusal(filter, command, sessionIndex) { throw refusal }
             if command.responds, let refusal = respondRefusal(filter, sessionIndex) { throw refusal }
-            if filter.exact == nil, let refusal = cursorsRefusal(command.since, sessionIndex) { throw refusal }
+            if let refusal = cursorsRefusal(adding: entries, sessionIndex) { throw refusal }
+            if filter.exact == nil || command.filters.count > 1 { try since?.checkForSeveralTopics() }
         } catch {
             noteRefusal(of: filter, error, sessionIndex, &turn)
             return turn.refuse(error, connection, reference)
         }
         let needsInterest = mayBeInMemory(filter)
         var task = SubscribeTask(
-            connection: connection, reference: reference, filter: filter, selector: selector, since: command.since,
+            connection: connection, reference: reference, filter: filter, selector: selector, since: since, entryCount: entries,
             snapshot: command.snapshot, presence: command.presence, responds: command.responds, group: command.group,
             holdsInterest: needsInterest, isAnnounced: !command.responds && command.group == nil)
         sessions[sessionIndex].deferReply()
@@ -109,7 +114,7 @@ extension Shard {
     mutating func removeSubscription(_ sessionIndex: SessionIndex, _ filter: TopicFilter, _ turn: inout Turn) {
         guard let removed = sessions[sessionIndex].subscriptions.removeValue(forKey: filter) else { return }
         subscriptions.remove(filter, of: sessions[sessionIndex].connection)
-        sessions[sessionIndex].pendingCursorEntries -= removed.pendingCursors.entryCount
+        sessions[sessionIndex].pendingCursorEntries -= removed.cursorEntryCount
         sessions[sessions.root(of: sessionIndex)].selectors.release(removed.selector)
         let participant = sessions[sessionIndex].participant
         presence.unsubscribed(filter, removed.presence, participant, &turn)
@@ -177,18 +182,12 @@ extension Shard {
                 + "take at most \(limit): unsubscribe from something first")
     }
 
-    /// Returns the reason why a connection cannot store more start cursors for topics that this loop might not know
-    /// yet.
-    private func cursorsRefusal(_ since: Command.Since?, _ sessionIndex: SessionIndex) -> Refusal? {
-        let places: [TopicName: Cursor]
-        switch since {
-        case .cursors(let cursors), .recent(let cursors, _): places = cursors
-        case nil, .start: return nil
-        }
-        let count = sessions[sessionIndex].pendingCursorEntries + places.entryCount
-        guard count > settings.pendingCursorEntriesPerConnection else { return nil }
+    /// Returns the reason why the node cannot keep more cursor entries for a connection.
+    func cursorsRefusal(adding entries: Int, _ sessionIndex: SessionIndex) -> Refusal? {
+        let count = sessions[sessionIndex].pendingCursorEntries + entries
+        guard entries > 0, count > settings.pendingCursorEntriesPerConnection else { return nil }
         return .invalidMessage(
-            "\"since\" of this connection's wildcards names \(count) topics and partitions that this node may not know; "
+            "\"since\" of this connection's requests names \(count) topics and partitions that this node may not know; "
                 + "it may name \(settings.pendingCursorEntriesPerConnection): unsubscribe from something first")
     }
 

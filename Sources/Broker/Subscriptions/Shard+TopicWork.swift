@@ -121,6 +121,8 @@ extension Shard {
         removeTask(id, &turn)
         // The subscription is registered now, so that it also includes topics that are created before the reply.
         let before = register(task, sessionIndex, &turn)
+        // Registering checks every cursor. About 16 entries take as long as one topic.
+        topicWork.spend(min(task.entryCount / 16, topicWork.left))
         tasks.activations[task.connection] = WildcardActivation(task, presenceBefore: before)
         return .continueActivation
     }

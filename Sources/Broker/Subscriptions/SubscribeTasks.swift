@@ -23,6 +23,8 @@ package struct SubscribeTask {
     let filter: TopicFilter
     var selector: Selector
     let since: Command.Since?
+    /// How many cursor entries count towards the session's limit until the subscription is live.
+    let entryCount: Int
     let snapshot: Bool?
     let presence: Command.PresenceOptions
     let responds: Bool
@@ -67,20 +69,4 @@ package struct SubscribeTask {
         case .recent(let cursors, let time): cursors[topic].map(ReadStart.cursor) ?? .time(time)
         }
     }
-
-    /// The number of cursor entries that the session must store until the subscription is active.
-    var entryCount: Int { filter.exact == nil ? places?.entryCount ?? 0 : 0 }
-
-    /// The client's cursors; nil if it gave one start for all topics.
-    var places: [TopicName: Cursor]? {
-        switch since {
-        case nil, .start: nil
-        case .cursors(let cursors), .recent(let cursors, _): cursors
-        }
-    }
-}
-
-extension [TopicName: Cursor] {
-    /// The number of entries that count towards the limit: one for each topic and one for each partition.
-    var entryCount: Int { values.reduce(count) { $0 + $1.entryCount } }
 }

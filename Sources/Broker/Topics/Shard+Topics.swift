@@ -198,6 +198,10 @@ extension Shard {
         _ reference: RequestReference, by read: TopicRead, for purpose: ReadPurpose, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
+        if let refusal = cursorsRefusal(adding: read.excessEntryCount, sessionIndex) {
+            return turn.refuse(refusal, sessions[sessionIndex].connection, reference)
+        }
+        sessions[sessionIndex].pendingCursorEntries += read.excessEntryCount
         sessions[sessionIndex].deferReply()
         sessions[sessionIndex].reads.enqueue(.answer(reference, purpose, read))
         startReads(sessionIndex, &turn)

@@ -1,0 +1,58 @@
+import Model
+
+// A client can make up the partitions in its cursors, and the node must keep them, because they might be real. So they
+// count towards ``ShardSettings/pendingCursorEntriesPerConnection``.
+
+extension Cursor {
+    /// The number of entries beyond the 128 that every cursor may have. Real cursors rarely have that many.
+    var excessEntryCount: Int { max(0, entryCount - 128) }
+}
+
+extension [TopicName: Cursor] {
+    /// The number of topics plus the number of their partitions.
+    var entryCount: Int { values.reduce(count) { $0 + $1.entryCount } }
+}
+
+extension TopicRead {
+    /// The excess entries of the cursor in a history request.
+    var excessEntryCount: Int {
+        if case .history(.cursor(let cursor)?, _, _) = mode { cursor.excessEntryCount } else { 0 }
+    }
+}
+
+extension Command.Since {
+    /// The maximum number of entries in a cursor that applies to several topics. Each topic gets a copy.
+    private static let sharedEntryLimit = 16
+
+    /// The cursor of each topic; nil if the client gave one start for all topics.
+    var cursors: [TopicName: Cursor]? {
+        switch self {
+        case .start: nil
+        case .cursors(let cursors), .recent(let cursors, _): cursors
+        }
+    }
+
+    /// The same start without the cursors of other topics.
+    func narrowed(to topic: TopicName) -> Command.Since {
+        let kept = cursors?[topic].map { [topic: $0] } ?? [:]
+        switch self {
+        case .start: return self
+        case .cursors: return .cursors(kept)
+        case .recent(_, let time): return .recent(kept, othersAfter: time)
+        }
+    }
+
+    /// The excess entries of the cursors for the topics that match a filter.
+    func excessEntryCount(in filter: TopicFilter) -> Int {
+        if case .start(.cursor(let cursor)) = self { return cursor.excessEntryCount }
+        return (cursors ?? [:]).reduce(0) { $0 + (filter.matches($1.key) ? $1.value.excessEntryCount : 0) }
+    }
+
+    /// Refuses a single cursor that is too large to be used for several topics.
+    func checkForSeveralTopics() throws(Refusal) {
+        guard case .start(.cursor(let cursor)) = self, cursor.entryCount > Self.sharedEntryLimit else { return }
+        throw .invalidMessage(
+            "\"since\" is a single cursor with \(cursor.entryCount) partitions; several topics can share at most "
+                + "\(Self.sharedEntryLimit): send one cursor for each topic, as {topic: {partition: offset}}")
+    }
+}
