@@ -36,3 +36,18 @@ def test_the_large_cursors_of_a_connection_share_a_limit(node, connect_client, t
     for _ in range(2):
         client.ask("history", topicName=rooms[6], since=cursor)
     client.subscribe(rooms[6], since=cursor)
+
+
+def test_only_a_few_wildcards_of_a_connection_can_match_the_same_topic(node, connect_client, topic):
+    client = connect_client(node)
+    filters = [f"{topic}/{'/'.join(levels)}" for levels in itertools.product("+a", repeat=7)]
+    client.ask_for(64, "subscribe", topicName=filters[:64])
+    with pytest.raises(Refused, match="64 different arrangements"):
+        client.subscribe(filters[64])
+    client.subscribe(filters[1].replace("/a", "/b"))
+    client.ask("unsubscribe", topicName=filters[0])
+    client.subscribe(filters[64])
+    client.create(topic + "/a" * 7)
+    client.publish(topic + "/a" * 7, "once")
+    assert client.event()["data"] == "once"
+    client.expect_nothing_more()

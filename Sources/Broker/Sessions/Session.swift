@@ -12,7 +12,7 @@ package struct Session {
     var isToldOfExpiry = false
     var subscriptions = SmallDictionary<TopicFilter, Subscription>()
     /// The subscriptions whose filters have a wildcard.
-    var wildcards: Set<TopicFilter> = []
+    var wildcards = SessionWildcards()
     /// How many cursor entries count towards ``ShardSettings/pendingCursorEntriesPerConnection``.
     var pendingCursorEntries = 0
     /// The subscriptions that are being set up, by filter.

@@ -60,6 +60,11 @@ extension Shard {
 
     /// Returns the reason why a connection cannot have another subscription.
     func limitRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex) -> Refusal? {
+        if task.filter.exact == nil, !sessions[sessionIndex].wildcards.hasRoom(for: task.filter) {
+            return .invalidMessage(
+                "this connection's filters already have \(SessionWildcards.shapeLimit) different arrangements of "
+                    + "wildcards, which is the maximum: unsubscribe from something, or use a broader filter")
+        }
         let limit = settings.subscriptionsPerConnection
         let subscriptions = sessions[sessionIndex].subscriptions
         return subscriptions[task.filter] == nil && subscriptions.count >= limit ? .subscriptionLimit(limit) : nil

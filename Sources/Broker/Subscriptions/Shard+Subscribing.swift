@@ -318,9 +318,7 @@ extension Shard {
 
     /// Returns the wildcard subscriptions of a session that match a topic, in order.
     func wildcards(_ sessionIndex: SessionIndex, matching topic: TopicName) -> [TopicFilter] {
-        let own = sessions[sessionIndex].wildcards
-        if own.count <= 8 { return own.filter { $0.matches(topic) }.sorted() }
-        return subscriptions.wildcards(matching: topic).map(\.filter).filter { own.contains($0) }
+        sessions[sessionIndex].wildcards.matching(topic)
     }
 
     /// Returns the selectors that decide which of a topic's messages a session receives. nil means all messages, an

@@ -1,0 +1,41 @@
+import Model
+
+/// The wildcard filters of one session.
+///
+/// A filter's *shape* is the filter without its names: `rooms/+/typing` and `users/+/inbox` have the same shape. Of all
+/// filters with one shape, at most one matches a given topic. So limiting the shapes limits the work for each topic.
+struct SessionWildcards {
+    /// The maximum number of different shapes.
+    static let shapeLimit = 64
+
+    private var filters = FilterTree<Void>()
+    /// The number of filters with each shape.
+    private var shapes: [String: Int] = [:]
+
+    var isEmpty: Bool { shapes.isEmpty }
+
+    /// Whether a filter can be added without exceeding ``shapeLimit``.
+    func hasRoom(for filter: TopicFilter) -> Bool {
+        shapes.count < Self.shapeLimit || shapes[Self.shape(of: filter)] != nil
+    }
+
+    /// The filters that match a topic, sorted.
+    func matching(_ topic: TopicName) -> [TopicFilter] { isEmpty ? [] : filters.matches(topic).map(\.filter) }
+
+    /// Adds a filter that the session does not have yet.
+    mutating func insert(_ filter: TopicFilter) {
+        filters[filter] = ()
+        shapes[Self.shape(of: filter), default: 0] += 1
+    }
+
+    /// Removes a filter that the session has.
+    mutating func remove(_ filter: TopicFilter) {
+        filters[filter] = nil
+        let shape = Self.shape(of: filter)
+        shapes[shape] = shapes[shape].flatMap { $0 > 1 ? $0 - 1 : nil }
+    }
+
+    private static func shape(of filter: TopicFilter) -> String {
+        String(decoding: filter.text.utf8.filter { "/+#".utf8.contains($0) }, as: UTF8.self)
+    }
+}
