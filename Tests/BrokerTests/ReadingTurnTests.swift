@@ -109,4 +109,17 @@ struct ReadingTurnTests {
         #expect(bench.lines(client).last?.hasPrefix("refused INVALID_MESSAGE") == true)
         bench.close(client)
     }
+
+    @Test("holds back presence lists while the client does not read")
+    func presenceLists() {
+        let bench = Bench()
+        bench.create("hall")
+        let client = bench.open(0)
+        _ = bench.lines(client)
+        bench.congest(client)
+        for _ in 0..<10 { bench.send(.presence(topic("hall")), from: client) }
+        #expect(bench.lines(client).isEmpty)
+        bench.drain(client)
+        #expect(bench.lines(client).count == 10)
+    }
 }

@@ -122,6 +122,7 @@ extension Shard {
             case .answer(let reference, let purpose, let read):
                 sessions[sessionIndex].pendingCursorEntries -= read.excessEntryCount
                 start(read, for: purpose, reference, sessionIndex, &turn)
+            case .presence(let reference, let name): readPresence(name, reference, sessionIndex, &turn)
             case .list(var listing):
                 if continueListing(with: &listing, sessionIndex, &turn) { continue }
                 sessions[sessionIndex].reads.requeue(.list(listing))

@@ -47,8 +47,23 @@ extension Shard {
         _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         guard authorize(.read, name, reference, sessionIndex, &turn) != nil else { return }
-        let id = turn.newRead(for: .presence(sessions[sessionIndex].connection, reference, name))
+        // The answer can be large, so it is queued like a page of history.
         sessions[sessionIndex].deferReply()
+        sessions[sessionIndex].reads.enqueue(.presence(reference, name))
+        startReads(sessionIndex, &turn)
+    }
+
+    /// Starts a queued request for a presence list. The permission may have changed while the request waited.
+    mutating func readPresence(
+        _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let connection = sessions[sessionIndex].connection
+        if let refusal = topics.index(of: name).map({ readRefusal(sessionIndex, $0) }) ?? .topicUnknown(name) {
+            sessions[sessionIndex].completeDeferredReply()
+            return turn.refuse(refusal, connection, reference)
+        }
+        let id = turn.newRead(for: .presence(connection, reference, name))
+        sessions[sessionIndex].reads.readStarted()
         turn.emit(.presence(id, name, limit: settings.listedMembers))
     }
 
@@ -59,12 +74,14 @@ extension Shard {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         guard case .presence(let connection, let reference, let name) = turn.takePurpose(of: id),
-            sessions.index(of: connection) != nil
+            let sessionIndex = sessions.index(of: connection)
         else { return }
-        sessions.completeDeferredReply(of: connection)
+        sessions[sessionIndex].completeDeferredReply()
+        sessions[sessionIndex].reads.readEnded()
         switch result {
         case .success(let list): turn.answer(.presence(name, list), connection, reference)
         case .failure(let refusal): turn.refuse(refusal, connection, reference)
         }
+        startReads(sessionIndex, &turn)
     }
 }

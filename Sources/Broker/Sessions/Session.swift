@@ -77,6 +77,8 @@ package struct Session {
         indirect case answer(RequestReference, Shard.ReadPurpose, TopicRead)
         /// Lists topics for a request of the client.
         indirect case list(TopicListing)
+        /// Lists who is present in a topic, for a request of the client.
+        indirect case presence(RequestReference, TopicName)
     }
 }
 
