@@ -1,4 +1,5 @@
 import Broker
+import DequeModule
 import Dialects
 import Model
 import NIOCore
@@ -46,6 +47,10 @@ package final class FrontLoop {
     private var turn = DeliveryTurn()
     /// Whether the next delivery from the mailbox is already scheduled.
     private var isDeliveryDue = false
+    /// Answers from the log that the shard has not seen yet. Each session has only a few reads at a time.
+    private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
+    /// Whether the processing of `pages` is already scheduled.
+    private var arePagesDue = false
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
     private var pingRound = 0
@@ -237,8 +242,24 @@ package final class FrontLoop {
     }
 
     func page(_ id: ReadID, _ result: Result<TopicPage, Refusal>) {
-        shard.page(id, result, at: settings.clock(), into: &effects)
-        executeEffects()
+        pages.append((id, result))
+        if !arePagesDue { processPages() }
+    }
+
+    /// Processes queued pages until the turn is over. Filtering a page can take long, and many can arrive at once, so
+    /// the loop checks its sockets in between.
+    private func processPages() {
+        arePagesDue = false
+        while let (id, result) = pages.popFirst() {
+            let now = settings.clock()
+            turn.startSlice(at: now.monotonic)
+            shard.page(id, result, at: now, into: &effects)
+            executeEffects()
+            guard turn.end(at: settings.clock().monotonic) else { continue }
+            arePagesDue = true
+            eventLoop.assumeIsolated().scheduleTask(in: DeliveryTurn.pause.timeAmount) { self.processPages() }
+            return
+        }
     }
 
     func described(_ id: ReadID, _ result: Result<TopicDescription, Refusal>) {
