@@ -31,7 +31,9 @@ struct ScheduleReportTests {
         bench.publish("$schedules", "text")
         bench.deliver()
         let events = clients.map { bench.lines($0).filter { $0.hasPrefix("event") }.count }
-        #expect(events == [5, 3, 9])
+        #expect(events == [4, 2, 9])
+        // A new topic with the name of a deleted one reveals nothing about its predecessor.
+        bench.create("gone")
         for (client, count) in zip(clients, events) {
             bench.send(.history(Command.History(topic: topic("$schedules"), limit: 100)), from: client)
             bench.settle()

@@ -25,7 +25,7 @@ extension Shard {
     /// schedules.
     func visibility(of item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex) -> RowVisibility {
         if message.topic.isSystem, message.topic.text == ScheduleReport.topic {
-            return isReportReadable(message, sessionIndex) ? .shown : .hidden
+            return isReportReadable(message, publishedAt: item.record.time, sessionIndex) ? .shown : .hidden
         }
         guard let row = message.row, let readers = row.readers else { return .shown }
         let principal = sessions[sessionIndex].principal
@@ -34,14 +34,15 @@ extension Shard {
     }
 
     /// Whether the session's user created the report's schedule, or may read all of that schedule's topics.
-    private func isReportReadable(_ message: Message, _ sessionIndex: SessionIndex) -> Bool {
+    private func isReportReadable(_ message: Message, publishedAt time: HybridTime, _ sessionIndex: SessionIndex) -> Bool {
         let principal = sessions[sessionIndex].principal
         if access.isAdmin(principal) { return true }
         guard let audience = ScheduleReport.audience(of: message) else { return false }
         // Compares bytes, because names that only look equal belong to different users.
         if !principal.isAnonymous, audience.owner?.utf8.elementsEqual(principal.user.utf8) == true { return true }
         return audience.topics.allSatisfy { name in
-            let definition = topics[name].map(readDefinition)
+            // A deleted topic may have been private, and a newer topic with its name may have another owner.
+            guard let definition = topics[name].map(readDefinition), definition.created < time else { return false }
             return access.refusal(of: .read, on: name, definition, for: principal) == nil
         }
     }

@@ -48,11 +48,11 @@ package enum FormerReaders: Equatable, Sendable {
         case .everybody: return .everybody
         case .some(let known):
             let all = known.union(readers)
-            // If the list gets too long, everybody is notified of the deletion. That reveals nothing and keeps the list
-            // short.
+            // If the list gets too long, it keeps only the latest readers. Notifying everybody instead would reveal the
+            // row's key.
             let isShort =
                 all.users.count + all.groups.count <= RowReaders.limit && all.byteCount <= RowReaders.byteLimit
-            return isShort ? .some(all) : .everybody
+            return isShort ? .some(all) : .some(readers)
         }
     }
 
