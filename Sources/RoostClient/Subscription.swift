@@ -57,10 +57,10 @@ public final class Subscription: AsyncSequence, Sendable {
     /// The position after the last message that you have read. To resume from there later, pass it as `since`.
     public var cursor: Cursor { Cursor(mailbox.places, of: topic) }
 
-    /// Whether no messages were lost since the subscription started or last switched nodes.
+    /// Whether the node still had all missed messages when the subscription started or last resumed.
     public var isRecovered: Bool { mailbox.isRecovered }
 
-    /// The number of lost messages.
+    /// The number of messages that were lost when the subscription started or last resumed.
     public var missed: Int { mailbox.missed }
 
     /// Ends the subscription. Unread messages are dropped.

@@ -411,7 +411,7 @@ def test_an_address_without_a_scheme_uses_ws():
 
 def test_invalid_addresses_of_members_are_ignored():
     members = [{"listen": each} for each in ("[10.0.0.1:1]:6336", "10.0.0.1:x", "10.0.0.2:6336")]
-    assert member_urls(members, "ws://10.0.0.3:6336/live") == ["ws://10.0.0.2:6336/live"]
+    assert member_urls(members, "ws://10.0.0.2:6336/live") == ["ws://10.0.0.2:6336/live"]
 
 
 def test_members_of_a_group_share_the_messages_and_acknowledge_them(node, topic):

@@ -86,7 +86,7 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
     /// empty.
     func addresses(ofMembers members: [JSONView]) -> [NodeURL] {
         guard target == "/live" || target.hasPrefix("/live?") else { return [] }
-        return members.compactMap { member in
+        let urls = members.compactMap { member -> NodeURL? in
             guard member["state"]?.string != "left", var address = member[isSecure ? "tlsListen" : "listen"]?.string
             else { return nil }
             for any in ["0.0.0.0:", "[::]:"] where address.hasPrefix(any) {
@@ -96,6 +96,8 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
             let reach = Reach(url.host)
             return reach == .anywhere || reach == Reach(host) ? url : nil
         }
+        // A private address that belongs to no member is that of a load balancer.
+        return Reach(host) == .network && !urls.contains { $0.authority == authority } ? [] : urls
     }
 
     /// The networks from which a host can be reached.

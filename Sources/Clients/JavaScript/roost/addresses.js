@@ -23,13 +23,15 @@ const scopeOf = (host) => SCOPES.findIndex((scope) => scope.test(host));
  * private addresses are left out. If `url` has a path, the client is behind a proxy, so the result is empty.
  */
 export function membersFrom(members, url) {
-  const { protocol, hostname, pathname } = new URL(url);
+  const { protocol, host, hostname, pathname } = new URL(url);
   if (pathname !== "/live") return [];
-  return members.flatMap(({ state, listen, tlsListen }) => {
+  const urls = members.flatMap(({ state, listen, tlsListen }) => {
     const address = protocol === "wss:" ? tlsListen : listen;
     if (!address || state === "left") return [];
     const found = new URL(`${protocol}//${address.replace(/^(0\.0\.0\.0|\[::\])(?=:)/, hostname)}/live`);
     const scope = scopeOf(found.hostname);
-    return scope < 0 || scope === scopeOf(hostname) ? found.href : [];
+    return scope < 0 || scope === scopeOf(hostname) ? found : [];
   });
+  // A private address that belongs to no member is that of a load balancer.
+  return scopeOf(hostname) === 1 && !urls.some((each) => each.host === host) ? [] : urls.map(String);
 }

@@ -71,4 +71,7 @@ def member_urls(members: list[dict[str, Any]], url: str) -> list[str]:
         reach = _reach(urlsplit(member_url).hostname or "")
         if reach in ("anywhere", _reach(own_host)):
             found.append(member_url)
+    # A private address that belongs to no member is that of a load balancer.
+    if _reach(own_host) == "network" and all(urlsplit(each).netloc != own.netloc for each in found):
+        return []
     return found
