@@ -55,7 +55,11 @@ enum GraphQLCommands {
                     filters: [TopicFilter(try arguments.topic("topic"))], conditions: [.anyEvent([])],
                     presence: .observer))
         case "metricUpdated": return .followFigures
-        default: preconditionFailure("no command for the subscription \"\(field)\"")
+        default:
+            // `__typename` is a field of every type, but it has no events (§5.2.3.1).
+            throw GraphQLError(
+                "cannot subscribe to \"\(field)\"; use messages, presence or metricUpdated",
+                code: "GRAPHQL_VALIDATION_FAILED")
         }
     }
 
