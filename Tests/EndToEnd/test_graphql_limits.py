@@ -27,3 +27,29 @@ def error(socket, query, operation_id="1", **variables):
 def test_a_subscription_to_typename_is_refused(socket):
     for selection in ["__typename", "messages: __typename", "... { __typename }"]:
         assert "cannot subscribe" in error(socket, "subscription { %s }" % selection)
+
+
+def aliases(field, count):
+    return " ".join(f"a{number}: {field}" for number in range(count))
+
+
+def test_a_variable_counts_each_time_it_is_used(socket):
+    in_one_field = 'publish(topic: "t", message: [%s]) { id }' % ("$v " * 50)
+    for fields in [in_one_field, aliases('publish(topic: "t", message: $v) { id }', 50)]:
+        assert "exceed 4 MiB" in error(socket, "mutation ($v: JSON!) { %s }" % fields, v="x" * 100_000)
+
+
+def test_a_fragment_counts_each_time_it_is_used(socket):
+    operations = " ".join("mutation m%d { ...F }" % number for number in range(50))
+    fragment = 'fragment F on Mutation { publish(topic: "t", message: "%s") { id } }' % ("x" * 100_000)
+    assert "exceed 4 MiB" in error(socket, operations + fragment)
+
+
+def test_nested_list_types_cannot_multiply_a_variable(socket):
+    query = 'mutation ($v: %sInt%s) { publish(topic: "t", message: {v: $v}) { id } }' % ("[" * 60, "]" * 60)
+    assert "100000 list items" in error(socket, query, v=[1] * 2_000)
+
+
+def test_a_name_has_at_most_255_characters(socket):
+    assert "at most 255" in error(socket, "{ %s: __typename }" % ("x" * 256))
+    assert not error(socket, "{ %s: __typename }" % ("x" * 255))

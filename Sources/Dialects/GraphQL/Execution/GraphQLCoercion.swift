@@ -14,12 +14,13 @@ struct GraphQLCoercion {
         _ definitions: [GraphQLDocument.VariableDefinition], given: JSONView?
     ) throws(GraphQLError) -> Values {
         var values: Values = [:]
+        var itemCount = 0
         // A dictionary, so that the JSON is not searched again for each of thousands of variables.
         let views = Dictionary(given?.members() ?? []) { first, _ in first }
         for definition in definitions {
             if let view = views[definition.name] {
                 do throws(Mismatch) {
-                    values[definition.name] = try value(view, as: definition.type)
+                    values[definition.name] = try value(view, as: definition.type, &itemCount)
                 } catch {
                     throw GraphQLError(
                         "Variable \"$\(definition.name)\" got invalid value: \(error.message)", at: definition.location,
@@ -44,24 +45,33 @@ struct GraphQLCoercion {
 
     private static let code = "INVALID_MESSAGE"
 
-    private func value(_ view: JSONView, as type: GraphQLTypeReference) throws(Mismatch) -> GraphQLValue {
+    private func value(
+        _ view: JSONView, as type: GraphQLTypeReference, _ itemCount: inout Int
+    ) throws(Mismatch) -> GraphQLValue {
         switch type {
         case .nonNull(let inner):
             guard !view.isNull else { throw Mismatch(message: "expected non-nullable type \"\(type)\" not to be null") }
-            return try value(view, as: inner)
+            return try value(view, as: inner, &itemCount)
         case _ where view.isNull: return .null
         case .list(let item):
-            guard view.kind == .array else { return .list([try value(view, as: item)]) }
+            itemCount += view.kind == .array ? view.elementCount : 1
+            guard itemCount <= GraphQLLimits.listItems else {
+                throw Mismatch(
+                    message: "variables may have at most \(GraphQLLimits.listItems) list items; use the type JSON")
+            }
+            guard view.kind == .array else { return .list([try value(view, as: item, &itemCount)]) }
             var items: [GraphQLValue] = []
-            for element in view.elements() { items.append(try value(element, as: item)) }
+            for element in view.elements() { items.append(try value(element, as: item, &itemCount)) }
             return .list(items)
         case .named(let name):
             guard let type = schema[name] else { throw Mismatch(message: "unknown type \"\(name)\"") }
-            return try value(view, as: type)
+            return try value(view, as: type, &itemCount)
         }
     }
 
-    private func value(_ view: JSONView, as type: GraphQLType) throws(Mismatch) -> GraphQLValue {
+    private func value(
+        _ view: JSONView, as type: GraphQLType, _ itemCount: inout Int
+    ) throws(Mismatch) -> GraphQLValue {
         switch type.kind {
         case .scalar:
             if type.name == "JSON" { return .json(Array(view.bytes)) }
@@ -71,7 +81,7 @@ struct GraphQLCoercion {
             }
             return coerced
         case .enumeration(let values):
-            guard let name = view.string, values.contains(where: { $0.name == name }) else {
+            guard let name = view.string, values.contains(where: { $0.name.utf8.elementsEqual(name.utf8) }) else {
                 throw Mismatch(message: "\(type.name) must be one of \(values.map(\.name).joined(separator: ", "))")
             }
             return .enumeration(name)
@@ -86,7 +96,7 @@ struct GraphQLCoercion {
                 guard let field = fields.first(where: { $0.name == key }) else {
                     throw Mismatch(message: "field \"\(key.prefix(64))\" is not defined by type \"\(type.name)\"")
                 }
-                given.append((key, try value(member, as: field.type)))
+                given.append((key, try value(member, as: field.type, &itemCount)))
             }
             return .object(try completed(given, fields, type.name))
         case .object: throw Mismatch(message: "\"\(type.name)\" is not an input type")

@@ -69,6 +69,11 @@ struct GraphQLPlan: Sendable {
                 operation.variables, given: request.variables)
             collection = GraphQLFieldCollection(document: document, variables: variables)
             try GraphQLComplexity.check(operation, collection, limits)
+            // Only root fields have arguments that can be large.
+            var budget = GraphQLArgumentBudget(variables: variables)
+            for group in collection.groups(of: [operation.selections], on: GraphQLSchema.root(of: operation.kind)) {
+                try budget.charge(group.first.arguments)
+            }
         } catch {
             throw Rejection(errors: [error])
         }
@@ -91,7 +96,8 @@ struct GraphQLPlan: Sendable {
             }
             return document.operations[0]
         }
-        guard let operation = document.operations.first(where: { $0.name == name }) else {
+        guard let operation = document.operations.first(where: { $0.name?.utf8.elementsEqual(name.utf8) == true })
+        else {
             throw GraphQLError(
                 "Unknown operation named \"\(name.prefix(64))\".", code: "GRAPHQL_VALIDATION_FAILED")
         }

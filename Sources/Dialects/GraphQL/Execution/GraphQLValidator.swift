@@ -9,9 +9,11 @@ struct GraphQLValidator {
     private let limits: GraphQLLimits
     private let coercion: GraphQLCoercion
     private var operation: GraphQLDocument.Operation?
+    private var definedVariables: [String: GraphQLDocument.VariableDefinition] = [:]
     private var usedVariables: Set<String> = []
     private var usedFragments: Set<String> = []
     private var visited = 0
+    private var budget = GraphQLArgumentBudget()
     private var errors: [GraphQLError] = []
 
     /// The maximum number of errors to report.
@@ -107,9 +109,9 @@ struct GraphQLValidator {
     private mutating func check(_ operation: GraphQLDocument.Operation) throws(GraphQLError) {
         self.operation = operation
         usedVariables = []
-        var names: Set<String> = []
+        definedVariables = [:]
         for variable in operation.variables {
-            if !names.insert(variable.name).inserted {
+            if definedVariables.updateValue(variable, forKey: variable.name) != nil {
                 try report("There can be only one variable named \"$\(variable.name)\".", variable.location)
             }
             guard let type = schema[variable.type.name] else {
@@ -169,6 +171,7 @@ struct GraphQLValidator {
             }
             switch selection {
             case .field(let field):
+                try budget.charge(field.arguments)
                 try check(field.directives, on: "FIELD", at: field.location)
                 if let index = indexes[field.responseKey] {
                     groups[index].fields.append(field)
@@ -250,8 +253,11 @@ struct GraphQLValidator {
     }
 
     private func isSame(_ left: [GraphQLDocument.Argument], _ right: [GraphQLDocument.Argument]) -> Bool {
-        left.count == right.count
-            && left.allSatisfy { each in right.contains { $0.name == each.name && $0.value == each.value } }
+        // Compares bytes, because comparing strings normalizes them, which can take quadratic time.
+        func texts(_ arguments: [GraphQLDocument.Argument]) -> Set<[UInt8]> {
+            Set(arguments.map { Array("\($0.name):\($0.value.literal)".utf8) })
+        }
+        return left.count == right.count && texts(left) == texts(right)
     }
 
     // MARK: Arguments and values
@@ -322,7 +328,7 @@ struct GraphQLValidator {
         switch value {
         case .variable(let name):
             usedVariables.insert(name)
-            guard let definition = operation?.variables.first(where: { $0.name == name }) else {
+            guard let definition = definedVariables[name] else {
                 return try report("Variable \"$\(name)\" is not defined.", location)
             }
             let hasValue = hasDefault || (definition.defaultValue.map { $0 != .null } ?? false)
@@ -352,7 +358,7 @@ struct GraphQLValidator {
 
     private mutating func use(_ name: String, at location: GraphQLError.Location) throws(GraphQLError) {
         usedVariables.insert(name)
-        guard operation?.variables.contains(where: { $0.name == name }) == true else {
+        guard definedVariables[name] != nil else {
             return try report("Variable \"$\(name)\" is not defined.", location)
         }
     }

@@ -9,7 +9,11 @@ struct GraphQLSchema: Sendable {
     }
 
     /// Returns the type with this name, or `nil` if there is none.
-    subscript(name: String) -> GraphQLType? { byName[name].map { types[$0] } }
+    subscript(name: String) -> GraphQLType? {
+        // Hashing normalizes a string, which is slow for a long name from a client.
+        guard name.utf8.count <= GraphQLLimits.nameBytes else { return nil }
+        return byName[name].map { types[$0] }
+    }
 
     /// Returns the name of the root type of an operation.
     static func root(of kind: GraphQLDocument.OperationKind) -> String {

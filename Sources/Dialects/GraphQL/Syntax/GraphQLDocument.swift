@@ -120,6 +120,22 @@ indirect enum GraphQLValue: Equatable, Sendable {
         let value: GraphQLValue
     }
 
+    /// Estimates the size in bytes, given the sizes of the variables. Every value counts 16 bytes more than its text,
+    /// because empty values also take time and memory.
+    func size(variables: [String: Int] = [:]) -> Int {
+        let content: Int =
+            switch self {
+            case .null, .bool: 0
+            case .int(let text), .float(let text), .string(let text), .enumeration(let text): text.utf8.count
+            case .json(let text): text.count
+            case .variable(let name): name.utf8.count + variables[name, default: 0]
+            case .list(let items): items.reduce(0) { $0 + $1.size(variables: variables) }
+            case .object(let members):
+                members.reduce(0) { $0 + $1.name.utf8.count + $1.value.size(variables: variables) }
+            }
+        return content + 16
+    }
+
     /// A description for error messages.
     var summary: String {
         switch self {

@@ -11,5 +11,12 @@ package struct GraphQLLimits: Sendable, Equatable {
     /// The maximum size of `data` in bytes. Default: 8 MiB.
     package var resultBytes = 8 << 20
 
+    /// The maximum length of a name or an alias.
+    static let nameBytes = 255
+    /// The maximum size of a request's arguments. Variables and fragments count each time they are used.
+    static let argumentBytes = 4 << 20
+    /// The maximum number of list items in all variables. Lists inside a value of type `JSON` do not count.
+    static let listItems = 100_000
+
     package init() {}
 }

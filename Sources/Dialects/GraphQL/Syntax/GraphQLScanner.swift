@@ -39,6 +39,9 @@ struct GraphQLScanner {
         case "_", "a"..."z", "A"..."Z":
             let begin = position
             while let next = current, next.isNamePart { position += 1 }
+            guard position - begin <= GraphQLLimits.nameBytes else {
+                throw failed("a name may have at most \(GraphQLLimits.nameBytes) characters", start)
+            }
             return GraphQLToken(kind: .name(text(begin, position)), location: start)
         default: throw unexpected(scalar, start)
         }
