@@ -53,3 +53,12 @@ def test_nested_list_types_cannot_multiply_a_variable(socket):
 def test_a_name_has_at_most_255_characters(socket):
     assert "at most 255" in error(socket, "{ %s: __typename }" % ("x" * 256))
     assert not error(socket, "{ %s: __typename }" % ("x" * 255))
+
+
+def test_every_key_counts_towards_the_size_of_a_response(socket):
+    keys = " ".join(f"{'x' * 250}{number}: __typename" for number in range(500))
+    assert "would be larger" in error(socket, "{ __schema { types { fields { %s } } } }" % keys)
+
+
+def test_repeated_fields_count_for_each_item_of_a_list(socket):
+    assert "100000 fields" in error(socket, "{ __schema { types { fields { %s } } } }" % ("name " * 2_000))

@@ -19,6 +19,7 @@ struct GraphQLExecution: Sendable {
     /// The paths of ``missing``, for fast lookup.
     private var missingPaths: Set<[GraphQLError.PathPart]> = []
     private var bytes = 0
+    private var visits = 0
     /// The error that aborts execution when the response exceeds its size limit.
     private var excess: GraphQLError?
 
@@ -54,7 +55,7 @@ struct GraphQLExecution: Sendable {
 
     /// Runs the next round.
     mutating func advance() -> Outcome {
-        (errors, missing, missingPaths, bytes, excess) = ([], [], [], 0, nil)
+        (errors, missing, missingPaths, bytes, visits, excess) = ([], [], [], 0, 0, nil)
         var data = Node.null
         do throws(NullPropagation) {
             data = try select(
@@ -63,7 +64,7 @@ struct GraphQLExecution: Sendable {
             data = .null
         }
         guard missing.isEmpty else { return .needs(missing) }
-        if let excess { (data, errors) = (.null, [excess]) }
+        if let excess { (data, errors, bytes) = (.null, [excess], 0) }
         var writer = JSONWriter(reservingCapacity: bytes + 64)
         writer.beginObject()
         writer.key("data")
@@ -114,7 +115,14 @@ struct GraphQLExecution: Sendable {
         guard let type = RoostSchema.schema[typeName] else { preconditionFailure("unknown object type") }
         var members: [(key: String, value: Node)] = []
         var propagatesNull = false
-        for group in plan.collection.groups(of: sets, on: typeName) {
+        let groups = plan.collection.groups(of: sets, on: typeName, visits: &visits)
+        if visits > plan.limits.visits {
+            excess = GraphQLError(
+                "the response needs more than \(plan.limits.visits) fields; request fewer fields or shorter lists",
+                code: "RESULT_TOO_LARGE")
+        }
+        for group in groups where excess == nil {
+            addBytes(group.key.utf8.count + 4)
             guard let field = RoostSchema.field(group.first.name, of: type) else { continue }
             // Continues after an error, so that all fields of a mutation are executed.
             do throws(NullPropagation) {
@@ -127,12 +135,22 @@ struct GraphQLExecution: Sendable {
         return .object(members)
     }
 
+    private mutating func addBytes(_ count: Int) {
+        bytes += count
+        if bytes > plan.limits.resultBytes {
+            excess = GraphQLError(
+                "the response would be larger than \(plan.limits.resultBytes) bytes; request less data",
+                code: "RESULT_TOO_LARGE")
+        }
+    }
+
     private mutating func value(
         of group: GraphQLFieldCollection.Group, _ field: GraphQLType.Field, from object: GraphQLObject,
         _ typeName: String, at path: [GraphQLError.PathPart]
     ) throws(NullPropagation) -> Node {
         let fieldPath = path + [.key(group.key)]
         if field.name == "__typename" {
+            addBytes(typeName.utf8.count + 2)
             return .json(Array("\"\(typeName)\"".utf8))
         }
         let location = group.first.location
@@ -199,12 +217,7 @@ struct GraphQLExecution: Sendable {
             if propagatesNull { throw NullPropagation() }
             return .list(items)
         case (.named, .json(let text)):
-            bytes += text.count + group.key.utf8.count + 4
-            if bytes > plan.limits.resultBytes {
-                excess = GraphQLError(
-                    "the response would be larger than \(plan.limits.resultBytes) bytes; request less data",
-                    code: "RESULT_TOO_LARGE")
-            }
+            addBytes(text.count)
             return .json(text)
         case (.named(let name), .object(let object)):
             guard excess == nil else { return .null }

@@ -17,17 +17,24 @@ struct GraphQLFieldCollection {
 
     /// Returns the merged fields of several selection sets.
     func groups(of sets: [[GraphQLDocument.Selection]], on type: String) -> [Group] {
+        var visits = 0
+        return groups(of: sets, on: type, visits: &visits)
+    }
+
+    /// Returns the merged fields, and adds the number of visited fields and fragments to `visits`.
+    func groups(of sets: [[GraphQLDocument.Selection]], on type: String, visits: inout Int) -> [Group] {
         var groups: [Group] = []
         var indexes: [String: Int] = [:]
         var spread: Set<String> = []
-        for set in sets { collect(set, type, &groups, &indexes, &spread) }
+        for set in sets { collect(set, type, &groups, &indexes, &spread, &visits) }
         return groups
     }
 
     private func collect(
         _ selections: [GraphQLDocument.Selection], _ type: String, _ groups: inout [Group],
-        _ indexes: inout [String: Int], _ spread: inout Set<String>
+        _ indexes: inout [String: Int], _ spread: inout Set<String>, _ visits: inout Int
     ) {
+        visits += selections.count
         for selection in selections {
             switch selection {
             case .field(let field):
@@ -42,10 +49,10 @@ struct GraphQLFieldCollection {
                 guard isIncluded(directives), spread.insert(name).inserted, let fragment = document.fragments[name],
                     fragment.typeCondition == type
                 else { continue }
-                collect(fragment.selections, type, &groups, &indexes, &spread)
+                collect(fragment.selections, type, &groups, &indexes, &spread, &visits)
             case .inline(let condition, let directives, let inner, _):
                 guard isIncluded(directives), condition == nil || condition == type else { continue }
-                collect(inner, type, &groups, &indexes, &spread)
+                collect(inner, type, &groups, &indexes, &spread, &visits)
             }
         }
     }

@@ -11,6 +11,10 @@ package struct GraphQLLimits: Sendable, Equatable {
     /// The maximum size of `data` in bytes. Default: 8 MiB.
     package var resultBytes = 8 << 20
 
+    /// The maximum number of fields and fragments that one round of execution visits. It bounds what ``complexity``
+    /// does not count: lists in introspection, and fields that are repeated or skipped.
+    var visits: Int { 5 * min(max(complexity, 20_000), Int.max / 5) }
+
     /// The maximum length of a name or an alias.
     static let nameBytes = 255
     /// The maximum size of a request's arguments. Variables and fragments count each time they are used.
