@@ -62,3 +62,14 @@ def test_every_key_counts_towards_the_size_of_a_response(socket):
 
 def test_repeated_fields_count_for_each_item_of_a_list(socket):
     assert "100000 fields" in error(socket, "{ __schema { types { fields { %s } } } }" % ("name " * 2_000))
+
+
+def subscription(topic, fields):
+    return 'subscription { messages(topic: "%s", notices: true) { %s } }' % (topic, fields)
+
+
+def test_a_subscription_cannot_multiply_its_events(socket, node, topic, connect_client):
+    connect_client(node).create(topic)
+    assert "at most 2 names" in error(socket, subscription(topic, aliases("data", 3)))
+    assert "at most 100 fields" in error(socket, subscription(topic, "data " * 100))
+    assert not error(socket, subscription(topic, aliases("data", 2)))

@@ -155,8 +155,10 @@ struct GraphQLExecution: Sendable {
         }
         let location = group.first.location
         do {
+            // A subscription's arguments were read when it started. Its events do not need them.
+            let definitions = plan.operation.kind == .subscription && path.isEmpty ? [] : field.arguments
             let arguments = try GraphQLCoercion(schema: RoostSchema.schema).arguments(
-                field.arguments, given: group.first.arguments, variables: plan.collection.variables, at: location)
+                definitions, given: group.first.arguments, variables: plan.collection.variables, at: location)
             let resolved = try resolve(field.name, arguments, of: object, at: path, fieldPath)
             return try complete(resolved, field.type, group, at: fieldPath)
         } catch let error as GraphQLError {

@@ -131,7 +131,13 @@ struct GraphQLValidator {
         guard let root = schema[GraphQLSchema.root(of: operation.kind)] else {
             return try report("The schema has no \(operation.kind.rawValue) type.", operation.location)
         }
+        let visitedBefore = visited
         let fields = try check([operation.selections], of: root, depth: 1)
+        if operation.kind == .subscription, visited - visitedBefore > GraphQLLimits.subscriptionSelections {
+            throw GraphQLError(
+                "a subscription may select at most \(GraphQLLimits.subscriptionSelections) fields and fragments",
+                at: operation.location, code: "QUERY_TOO_COMPLEX")
+        }
         if operation.kind == .subscription, fields != 1 {
             try report("A subscription must select only one top level field.", operation.location)
         }
@@ -152,7 +158,21 @@ struct GraphQLValidator {
         var spread: Set<String> = []
         for set in sets { try collect(set, of: type, &groups, &indexes, &spread) }
         for (_, fields) in groups { try check(fields, of: type, depth: depth) }
+        if operation?.kind == .subscription, depth > 1 { try checkAliases(groups.map { $0.fields[0] }) }
         return groups.count
+    }
+
+    private func checkAliases(_ fields: [GraphQLDocument.Field]) throws(GraphQLError) {
+        let limit = GraphQLLimits.subscriptionAliases
+        var counts: [String: Int] = [:]
+        for field in fields {
+            counts[field.name, default: 0] += 1
+            guard counts[field.name, default: 0] <= limit else {
+                throw GraphQLError(
+                    "a subscription may select \"\(field.name)\" under at most \(limit) names", at: field.location,
+                    code: "QUERY_TOO_COMPLEX")
+            }
+        }
     }
 
     private mutating func collect(

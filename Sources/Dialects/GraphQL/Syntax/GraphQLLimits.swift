@@ -21,6 +21,10 @@ package struct GraphQLLimits: Sendable, Equatable {
     static let argumentBytes = 4 << 20
     /// The maximum number of list items in all variables. Lists inside a value of type `JSON` do not count.
     static let listItems = 100_000
+    /// The maximum number of fields and fragments in a subscription. It is low because they are visited for each event.
+    static let subscriptionSelections = 100
+    /// How many response keys a subscription may give to one field. This keeps an event about as large as its message.
+    static let subscriptionAliases = 2
 
     package init() {}
 }
