@@ -73,3 +73,13 @@ def test_a_subscription_cannot_multiply_its_events(socket, node, topic, connect_
     assert "at most 2 names" in error(socket, subscription(topic, aliases("data", 3)))
     assert "at most 100 fields" in error(socket, subscription(topic, "data " * 100))
     assert not error(socket, subscription(topic, aliases("data", 2)))
+
+
+def test_the_subscriptions_of_a_connection_share_a_size_limit(socket, node, topic, connect_client):
+    connect_client(node).create(topic)
+    large = subscription(topic, "data") + "#" + "x" * 900_000
+    for operation_id in "1234":
+        assert not error(socket, large, operation_id)
+    assert "4 MiB together" in error(socket, large, "5")
+    socket.send('{"type":"complete","id":"1"}')
+    assert not error(socket, large, "5")

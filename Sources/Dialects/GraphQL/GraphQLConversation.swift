@@ -115,12 +115,28 @@ package final class GraphQLConversation: Dialect {
         lastNumber &+= 1
         let number = lastNumber
         do throws(GraphQLError) {
+            try checkSize(adding: plan)
             let operation = try GraphQLOperation(id: id, number: number, plan: plan)
             operations[id] = operation
             numbers[number] = id
             return startOperation(operation)
         } catch {
             return [.send(GraphQLMessage.error(id, [error]))]
+        }
+    }
+
+    /// Throws if the connection's operations would hold too much memory. Subscriptions have a lower limit, because they
+    /// last longer.
+    private func checkSize(adding plan: GraphQLPlan) throws(GraphQLError) {
+        let isSubscription = plan.operation.kind == .subscription
+        let limit = isSubscription ? GraphQLLimits.subscriptionBytes : GraphQLLimits.unansweredBytes
+        var total = plan.size
+        for other in operations.values where (other.source != nil) == isSubscription { total += other.plan.size }
+        guard total <= limit else {
+            let kind = isSubscription ? "subscriptions" : "unanswered queries and mutations"
+            throw GraphQLError(
+                "the \(kind) of a connection may have at most \(limit >> 20) MiB together; send fewer or smaller ones",
+                code: "QUERY_TOO_COMPLEX")
         }
     }
 

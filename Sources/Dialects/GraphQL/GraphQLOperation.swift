@@ -11,7 +11,7 @@ struct GraphQLOperation {
     let source: Command?
     /// Whether the client wants to receive the subscription's cursors.
     let wantsNotices: Bool
-    private let plan: GraphQLPlan
+    let plan: GraphQLPlan
     private var execution: GraphQLExecution
     private var pending: [GraphQLExecution.PendingCommand] = []
     private var waiting = 0

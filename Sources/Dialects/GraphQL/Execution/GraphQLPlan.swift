@@ -47,6 +47,12 @@ struct GraphQLPlan: Sendable {
     let limits: GraphQLLimits
     /// The document, operation name and variables. Plans with the same key produce the same results.
     let key: [UInt8]
+    /// The size in bytes that counts towards the limits of a connection: the request or its expanded arguments, and the
+    /// syntax tree.
+    let size: Int
+
+    /// The approximate size of one token in the syntax tree.
+    private static let tokenBytes = 64
 
     /// All errors of an invalid request.
     struct Rejection: Error {
@@ -63,6 +69,7 @@ struct GraphQLPlan: Sendable {
         }
         let errors = GraphQLValidator.errors(in: document, schema: schema, limits: limits)
         guard errors.isEmpty else { throw Rejection(errors: errors) }
+        var budget: GraphQLArgumentBudget
         do throws(GraphQLError) {
             operation = try Self.operation(of: document, request.operationName)
             let variables = try GraphQLCoercion(schema: schema).variables(
@@ -70,7 +77,7 @@ struct GraphQLPlan: Sendable {
             collection = GraphQLFieldCollection(document: document, variables: variables)
             try GraphQLComplexity.check(operation, collection, limits)
             // Only root fields have arguments that can be large.
-            var budget = GraphQLArgumentBudget(variables: variables)
+            budget = GraphQLArgumentBudget(variables: variables)
             for group in collection.groups(of: [operation.selections], on: GraphQLSchema.root(of: operation.kind)) {
                 try budget.charge(group.first.arguments)
             }
@@ -81,6 +88,7 @@ struct GraphQLPlan: Sendable {
         key =
             Array("\(request.operationName ?? "")\0\(request.query)\0".utf8)
             + (request.variables.map { Array($0.bytes) } ?? [])
+        size = max(key.count, budget.usedBytes) + document.tokenCount * Self.tokenBytes
     }
 
     private static func operation(

@@ -2,6 +2,7 @@
 struct GraphQLDocument: Sendable {
     var operations: [Operation] = []
     var fragments: [String: Fragment] = [:]
+    var tokenCount = 0
 
     enum OperationKind: String, Sendable {
         case query

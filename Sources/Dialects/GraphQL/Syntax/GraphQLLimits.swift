@@ -25,6 +25,10 @@ package struct GraphQLLimits: Sendable, Equatable {
     static let subscriptionSelections = 100
     /// How many response keys a subscription may give to one field. This keeps an event about as large as its message.
     static let subscriptionAliases = 2
+    /// The maximum total size of a connection's subscriptions.
+    static let subscriptionBytes = 4 << 20
+    /// The maximum total size of a connection's unanswered queries and mutations.
+    static let unansweredBytes = 32 << 20
 
     package init() {}
 }

@@ -11,7 +11,9 @@ struct GraphQLParser {
     /// Parses a document.
     static func parse(_ text: String, limits: GraphQLLimits) throws(GraphQLError) -> GraphQLDocument {
         var parser = try GraphQLParser(text, limits: limits)
-        return try parser.document()
+        var document = try parser.document()
+        document.tokenCount = limits.tokens - parser.tokensLeft
+        return document
     }
 
     init(_ text: String, limits: GraphQLLimits) throws(GraphQLError) {
