@@ -25,7 +25,7 @@ extension JSONView {
 
     /// The keys and values of an object in order, including duplicate keys. Empty for other types.
     package func members() -> [(key: String, value: JSONView)] {
-        rawMembers().map { (String(decoding: $0.key, as: UTF8.self), $0.value) }
+        rawMembers().map { (String(decoding: $0.key, as: UTF8.self).streamSafe, $0.value) }
     }
 
     /// The keys and values of an object. Throws if a key occurs twice.
@@ -38,9 +38,9 @@ extension JSONView {
         let members = rawMembers()
         var seen = Set<ArraySlice<UInt8>>(minimumCapacity: members.count)
         for member in members where !seen.insert(member.key).inserted {
-            throw .duplicateKey(String(decoding: member.key, as: UTF8.self), offset: member.offset)
+            throw .duplicateKey(String(decoding: member.key, as: UTF8.self).streamSafe, offset: member.offset)
         }
-        return members.map { (String(decoding: $0.key, as: UTF8.self), $0.value) }
+        return members.map { (String(decoding: $0.key, as: UTF8.self).streamSafe, $0.value) }
     }
 
     /// Returns the first value under `key`, or `nil` if there is none or the value is not an object. Keys are compared

@@ -1,6 +1,9 @@
 extension JSONView {
-    /// The unescaped text of a string; `nil` for other types.
-    package var string: String? { stringBytes.map { String(decoding: $0, as: UTF8.self) } }
+    /// The unescaped text of a string, with very long runs of combining marks split; `nil` for other types.
+    package var string: String? { exactString?.streamSafe }
+
+    /// The unescaped text of a string; `nil` for other types. Comparing or hashing it can take quadratic time.
+    package var exactString: String? { stringBytes.map { String(decoding: $0, as: UTF8.self) } }
 
     /// The unescaped text of a string in UTF-8; `nil` for other types. If there are no escapes, it is a slice of
     /// ``text``.

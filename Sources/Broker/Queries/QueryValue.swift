@@ -12,6 +12,30 @@ package enum QueryValue: Sendable, Hashable {
     case json([UInt8])
     case blob([UInt8])
 
+    /// Compares texts by their bytes, as SQLite does. Swift's comparison is quadratic for runs of combining marks.
+    package static func == (left: QueryValue, right: QueryValue) -> Bool {
+        switch (left, right) {
+        case (.null, .null): true
+        case (.bool(let left), .bool(let right)): left == right
+        case (.integer(let left), .integer(let right)): left == right
+        case (.real(let left), .real(let right)): left == right
+        case (.text(let left), .text(let right)): left.utf8.elementsEqual(right.utf8)
+        case (.json(let left), .json(let right)), (.blob(let left), .blob(let right)): left == right
+        default: false
+        }
+    }
+
+    package func hash(into hasher: inout Hasher) {
+        switch self {
+        case .null: hasher.combine(UInt8.max)
+        case .bool(let value): hasher.combine(value)
+        case .integer(let value): hasher.combine(value)
+        case .real(let value): hasher.combine(value)
+        case .text(let text): hasher.combine(Array(text.utf8))
+        case .json(let bytes), .blob(let bytes): hasher.combine(bytes)
+        }
+    }
+
     /// Converts a JSON value for SQL. SQL calculates with booleans as 1 and 0, and treats objects and arrays as text.
     package init(_ view: JSONView) {
         switch view.kind {
@@ -19,7 +43,7 @@ package enum QueryValue: Sendable, Hashable {
         case .bool: self = .bool(view.bool == true)
         case .number:
             if let integer = view.integer { self = .integer(integer) } else { self = .real(view.double ?? .infinity) }
-        case .string: self = .text(view.string ?? "")
+        case .string: self = .text(view.exactString ?? "")
         case .object, .array: self = .json(Array(view.bytes))
         }
     }

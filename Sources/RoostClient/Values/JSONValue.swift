@@ -86,7 +86,7 @@ public struct JSONValue: Sendable, Codable, CustomStringConvertible {
     public var elements: [JSONValue] { view.elements().map(JSONValue.init) }
 
     /// The value of a string; `nil` for other types.
-    public var string: String? { view.string }
+    public var string: String? { view.exactString }
 
     /// The value of a number without a fraction; `nil` for other values.
     public var integer: Int? { view.integer.map(Int.init) }
@@ -208,7 +208,7 @@ extension JSONValue {
             } else if let value = view.double {
                 try single.encode(value)
             } else {
-                try single.encode(view.string ?? description)
+                try single.encode(view.exactString ?? description)
             }
         }
     }

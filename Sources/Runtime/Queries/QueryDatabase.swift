@@ -1,6 +1,7 @@
 import Broker
 import CSQLite
 import Glibc
+import JSON
 import Model
 
 /// An in-memory SQLite database for one query. Its tables are topics. The query can read them and do nothing else.
@@ -153,7 +154,7 @@ final class QueryDatabase {
         if let stop = guardian.stop { return stop }
         // If a query must stop, it gets no more memory, so SQLite may report that it is out of memory.
         do throws(QueryStop) { try guardian.check() } catch { return error }
-        let words = String(cString: sqlite3_errmsg(handle))
+        let words = String(cString: sqlite3_errmsg(handle)).streamSafe
         // For a forbidden function, SQLite returns a general error instead of SQLITE_AUTH.
         if let forbidden { return .refusal(.queryWrong("a query cannot use \(forbidden)")) }
         switch code & 0xFF {

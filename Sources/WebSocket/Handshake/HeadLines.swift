@@ -39,6 +39,19 @@ struct HeadLines {
         return nil
     }
 
+    /// The maximum number of consecutive non-ASCII bytes in a header. They could be combining marks, which Swift
+    /// compares in quadratic time.
+    private static let nonASCIILimit = 1_024
+
+    private static func hasLongNonASCIIRun(_ value: some Sequence<UInt8>) -> Bool {
+        var run = 0
+        for byte in value {
+            run = byte < 0x80 ? 0 : run + 1
+            if run > nonASCIILimit { return true }
+        }
+        return false
+    }
+
     /// Parses a header: a name, a colon without a space before it, and a value without control characters. Folded lines
     /// are refused (RFC 9112 §5.2).
     private static func field(_ line: Slice<UnsafeRawBufferPointer>) -> HeaderFields.Field? {
@@ -46,6 +59,7 @@ struct HeadLines {
         let name = line[..<colon]
         let value = trimmed(line[line.index(after: colon)...])
         guard !name.isEmpty, name.allSatisfy(isToken), value.allSatisfy(isFieldContent) else { return nil }
+        guard !hasLongNonASCIIRun(value) else { return nil }
         return HeaderFields.Field(
             name: String(decoding: name, as: UTF8.self), value: String(decoding: value, as: UTF8.self))
     }

@@ -1,3 +1,5 @@
+import JSON
+
 /// Splits a document into tokens.
 ///
 /// Works on code points, so that columns match those in editors.
@@ -129,7 +131,7 @@ struct GraphQLScanner {
             }
             position += 1
             switch scalar {
-            case "\"": return String(result)
+            case "\"": return String(result).streamSafe
             case "\\": result.append(try escape())
             case _ where scalar.value < 0x20 && scalar != "\t":
                 throw failed("a string holds a control character", start)
