@@ -8,6 +8,8 @@ import JSON
 package struct AuthenticationGate: Sendable {
     /// The size limit of a message before authentication: 20 KiB, enough for the longest accepted token (16 KiB).
     package static let messageLimit = 20_480
+    /// The size limit of all text messages before authentication together: 256 KiB.
+    package static let totalLimit = 262_144
 
     /// The key in the envelope that holds the message's type, such as `method`.
     private let key: StaticString

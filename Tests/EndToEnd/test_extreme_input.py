@@ -29,3 +29,27 @@ def test_a_header_full_of_combining_marks_is_refused(node):
         marks = "\u0301\u0316" * 300
         client.sendall(f"GET /readyz HTTP/1.1\r\nHost: {node.front}\r\nCookie: {marks}\r\n\r\n".encode())
         assert client.recv(100).startswith(b"HTTP/1.1 400")
+
+
+def deflated(message):
+    compressor = zlib.compressobj(wbits=-9)
+    return masked(0xC1, (compressor.compress(json.dumps(message).encode()) + compressor.flush(zlib.Z_SYNC_FLUSH))[:-4])
+
+
+def test_a_client_without_a_token_cannot_send_without_end(guarded):
+    with connect(f"{guarded.url}/live", compression="deflate") as client:
+        client.socket.sendall(deflated({"method": "ping", "padding": "x" * 20_000}) * 20)
+        with pytest.raises(ConnectionClosed, match="all messages together"):
+            while True:
+                client.recv(LIMIT)
+
+
+def test_messages_that_inflate_over_several_turns_keep_their_order(node, topic):
+    with live(node) as reader, connect(f"{node.url}/live", compression="deflate") as writer:
+        reader.create(topic)
+        reader.subscribe(topic)
+        request = {"method": "publish", "padding": "x" * 100_000}
+        frames = [deflated(request | {"attributes": {"topicName": topic, "message": n}}) for n in range(50)]
+        for _ in range(2):
+            writer.socket.sendall(b"".join(frames))
+            assert [reader.event()["data"] for _ in frames] == list(range(50))

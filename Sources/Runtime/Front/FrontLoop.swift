@@ -51,6 +51,8 @@ package final class FrontLoop {
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
     /// Whether the processing of `pages` is already scheduled.
     private var arePagesDue = false
+    /// No connection processes postponed input before this time. NIO reads sockets only when no task is due.
+    var postponedInputResumes = NIODeadline.distantPast
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
     private var pingRound = 0

@@ -17,6 +17,10 @@ final class WebSocketConnection: ClientConnection {
     /// Whether the client must authenticate first. Until then, only short messages are accepted, and only the
     /// authentication message is processed.
     private var isUnauthenticated: Bool
+    /// Bytes of messages received before authentication.
+    private var unauthenticatedBytes = 0
+    /// Input that waits for a later turn, because the input before it inflated to more than ``inflatedPerTurn``.
+    private var postponed: [UInt8] = []
     /// Bytes of replies written while the connection was congested.
     private var unreadReplies = 0
     /// The latest ping received while the connection was congested.
@@ -60,12 +64,44 @@ final class WebSocketConnection: ClientConnection {
         let bytes = unwrapInboundIn(data)
         loop.counters[.bytesReceived] += UInt64(bytes.readableBytes)
         unansweredPings = 0
-        bytes.withUnsafeReadableBytes { raw in
-            var taken = 0
-            while taken < raw.count, let count = decodeFrames(UnsafeRawBufferPointer(rebasing: raw[taken...])) {
-                taken += count
-            }
+        guard postponed.isEmpty else {
+            postponed.append(contentsOf: bytes.readableBytesView)
+            return setReading(false)
         }
+        bytes.withUnsafeReadableBytes { decodeOneTurn($0) }
+    }
+
+    /// After inflating this many bytes, a connection lets the loop serve the others: 512 KiB.
+    private static let inflatedPerTurn = 524_288
+    private static let turnPause = TimeAmount.milliseconds(1)
+
+    private func decodeOneTurn(_ bytes: UnsafeRawBufferPointer) {
+        var (taken, inflated) = (0, 0)
+        while taken < bytes.count {
+            guard inflated < Self.inflatedPerTurn else {
+                postponed = Array(bytes[taken...])
+                setReading(false)
+                // Two pauses, so that connections that already wait come first.
+                return decodePostponed(at: .now() + Self.turnPause * 2)
+            }
+            guard let count = decodeFrames(UnsafeRawBufferPointer(rebasing: bytes[taken...])) else { return }
+            taken += count
+            inflated += assembler.inflatedCount
+        }
+    }
+
+    private func decodePostponed(at deadline: NIODeadline) {
+        loop.eventLoop.assumeIsolated().scheduleTask(deadline: deadline) { self.decodePostponed() }
+    }
+
+    private func decodePostponed() {
+        guard stage != .closed else { return }
+        guard loop.postponedInputResumes <= .now() else { return decodePostponed(at: loop.postponedInputResumes) }
+        let bytes = postponed
+        postponed = []
+        bytes.withUnsafeBytes { decodeOneTurn($0) }
+        loop.postponedInputResumes = .now() + Self.turnPause
+        if mayRead || stage == .closing { setReading(true) }
     }
 
     /// Processes the next bytes. May stop early if compressed messages inflate to much more data.
@@ -119,7 +155,7 @@ final class WebSocketConnection: ClientConnection {
                 loop.counters[.messagesReceived] += 1
                 messageRate.count += 1
                 if isUnauthenticated {
-                    perform(dialect.stepsBeforeAuthentication(for: text), &requests)
+                    perform(stepsBeforeAuthentication(for: text), &requests)
                 } else if let translator, let connection {
                     for request in translator.requests(for: text) { requests.append((connection, request)) }
                 } else {
@@ -158,6 +194,14 @@ final class WebSocketConnection: ClientConnection {
         }
         writePongs(&pongs, &pongCount)
         submit(&requests)
+    }
+
+    private func stepsBeforeAuthentication(for text: [UInt8]) -> [DialectStep] {
+        unauthenticatedBytes += text.count
+        let limit = AuthenticationGate.totalLimit
+        guard unauthenticatedBytes > limit else { return dialect.stepsBeforeAuthentication(for: text) }
+        close(.policyViolation, "authenticate first: until then all messages together may have at most \(limit) bytes")
+        return []
     }
 
     private func writePongs(_ pongs: inout [UInt8], _ count: inout Int) {
@@ -313,7 +357,8 @@ final class WebSocketConnection: ClientConnection {
     }
 
     private func setReading(_ isReading: Bool) {
-        guard let options = context?.channel.syncOptions else { return }
+        // Reading resumes when the postponed input is processed.
+        guard !isReading || postponed.isEmpty, let options = context?.channel.syncOptions else { return }
         do {
             try options.setOption(.autoRead, value: isReading)
             if isReading { context?.read() }

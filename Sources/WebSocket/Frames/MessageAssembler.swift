@@ -26,7 +26,7 @@ package struct MessageAssembler: ~Copyable {
     /// Whether a close frame or a violation has ended the stream.
     private var isFinished = false
     /// The number of bytes decompressed in the current read, across all messages.
-    private var inflatedCount = 0
+    package private(set) var inflatedCount = 0
 
     /// - Parameters:
     ///   - role: whether this is the server or the client.
