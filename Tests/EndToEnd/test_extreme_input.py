@@ -53,3 +53,14 @@ def test_messages_that_inflate_over_several_turns_keep_their_order(node, topic):
         for _ in range(2):
             writer.socket.sendall(b"".join(frames))
             assert [reader.event()["data"] for _ in frames] == list(range(50))
+
+
+def test_all_spellings_of_a_name_are_one_topic(node):
+    with live(node) as client:
+        with pytest.raises(Refused, match="normal form C"):
+            client.create("\u212aitchen/1")
+        client.create("Kitchen/1")
+        client.subscribe("\u212aitchen/#")
+        for name in ("Kitchen/1", "\u212aitchen/1"):
+            client.publish(name, 1)
+            assert client.event()["topic"] == "Kitchen/1"

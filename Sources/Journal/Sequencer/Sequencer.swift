@@ -104,14 +104,15 @@ package struct Sequencer: Sendable {
             }
         }
         let offset = heads[place, default: Cursor()].advance(partition)
+        // The draft may spell the name with other code points, which would select another slot.
         let message = Message(
-            topic: draft.topic, generation: topic.generation, offset: offset, event: event, key: draft.key,
+            topic: topic.name, generation: topic.generation, offset: offset, event: event, key: draft.key,
             publisher: draft.publisher, source: draft.source, messageID: draft.messageID,
             expiry: draft.timeToLive.map { time.wall + $0 },
             payload: draft.payload, row: change?.version, formerPayload: change?.formerPayload)
         let copyTime = known.map { timeOfCopy(of: $0, at: time) } ?? time
         append(
-            .message(message), slot: Slot(of: draft.topic), durability: topic.durability, time: copyTime,
+            .message(message), slot: Slot(of: topic.name), durability: topic.durability, time: copyTime,
             isSilent: known != nil, isEarlierCopy: known.map { copyTime < $0.time } ?? false,
             isSyncDeferred: !draft.isAwaited, into: &batch)
         if let key, let known {

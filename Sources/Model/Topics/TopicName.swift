@@ -141,7 +141,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
             guard !isEnded else { return false }
             let end = rest.firstIndex(of: UInt8(ascii: "/"))
             let part = rest[..<(end ?? rest.endIndex)]
-            guard level == "+" || level.utf8.elementsEqual(part) else { return false }
+            // Compare as text, like `==` of names, so that all spellings of a name match the same filters.
+            guard level == "+" || level == Substring(part) else { return false }
             if let end { rest = rest[rest.index(after: end)...] } else { isEnded = true }
         }
         return isEnded

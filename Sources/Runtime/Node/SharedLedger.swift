@@ -182,6 +182,10 @@ package final class LoopLedger: Ledger, Sendable {
 
     package func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal> {
         if let trouble = shared.trouble { return .failure(.unavailable(trouble)) }
+        // Clients compare names by code points, so the creator must not choose an unusual spelling for everybody.
+        guard topic.source != nil || UserName.isComposed(topic.name.text) else {
+            return .failure(.invalidMessage("the name of a new topic must be in Unicode's normal form C (NFC)"))
+        }
         return write(topic.name) { sequencer, now, batch in
             sequencer.create(
                 topic.name, kind: topic.kind, durability: topic.durability, owner: topic.owner, groups: topic.groups,
