@@ -64,3 +64,10 @@ def test_all_spellings_of_a_name_are_one_topic(node):
         for name in ("Kitchen/1", "\u212aitchen/1"):
             client.publish(name, 1)
             assert client.event()["topic"] == "Kitchen/1"
+
+
+def test_a_field_with_a_very_long_path_is_selected_only_by_name(node, topic):
+    key = "k" * 300
+    publish(node, topic, [{"a": 1, key: {key: 2}}])
+    assert ask(node, f'SELECT * FROM "{topic}"') == (["a"], [[1]])
+    assert ask(node, f'SELECT {key}.{key} AS b FROM "{topic}"') == (["b"], [[2]])

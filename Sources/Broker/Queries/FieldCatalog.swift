@@ -8,11 +8,15 @@ package struct FieldCatalog: Sendable {
     private static let depthLimit = 8
     /// The maximum number of paths that are remembered. If there are more, unknown names are accepted too.
     private static let nodeLimit = 4_000
+    /// The maximum size of all keys of a remembered path, in bytes. Each name repeats the keys of its parents.
+    private static let pathLimit = 512
 
     /// What was found at one path.
     private struct Node {
         let steps: [FieldPath.Step]
         let isInArray: Bool
+        /// The size of the keys in `steps`.
+        var pathBytes = 0
         var members: [String: Int] = [:]
         /// The object's members, keyed by lowercase name.
         var folded: [String: [Int]] = [:]
@@ -116,11 +120,13 @@ package struct FieldCatalog: Sendable {
     }
 
     private mutating func add(_ step: FieldPath.Step, to place: Int, isInArray: Bool) -> Int? {
-        guard nodes.count < Self.nodeLimit else {
+        var pathBytes = nodes[place].pathBytes
+        if case .member(let key) = step { pathBytes += key.utf8.count }
+        guard nodes.count < Self.nodeLimit, pathBytes <= Self.pathLimit else {
             isComplete = false
             return nil
         }
-        nodes.append(Node(steps: nodes[place].steps + [step], isInArray: isInArray))
+        nodes.append(Node(steps: nodes[place].steps + [step], isInArray: isInArray, pathBytes: pathBytes))
         return nodes.count - 1
     }
 
