@@ -71,3 +71,19 @@ def test_a_field_with_a_very_long_path_is_selected_only_by_name(node, topic):
     publish(node, topic, [{"a": 1, key: {key: 2}}])
     assert ask(node, f'SELECT * FROM "{topic}"') == (["a"], [[1]])
     assert ask(node, f'SELECT {key}.{key} AS b FROM "{topic}"') == (["b"], [[2]])
+
+
+def test_an_event_stream_resumes_with_an_id_that_leaves_topics_out(node, topic):
+    names = [f"{topic}/{'x' * 150}{number}" for number in range(40)]
+    with live(node) as client:
+        for name in names:
+            client.create(name)
+        stream = Events(node.front, f"topics={topic}/%23").await_start()
+        for name in names:
+            client.publish(name, "old")
+            stream.message()
+        stream.close()
+        client.publish(names[-1], "new")
+    resumed = Events(node.front, f"topics={topic}/%23", {"Last-Event-ID": stream.last_id})
+    assert next(event for event in iter(resumed.next, None) if event.get("topic") == names[-1])["data"] == "new"
+    resumed.close()

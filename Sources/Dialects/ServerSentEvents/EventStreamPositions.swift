@@ -116,8 +116,14 @@ struct EventStreamPositions {
         }
         isIncomplete = true
         remove(at: oldest)
+        // The other positions change only if the origins get new numbers.
+        guard !origins.allSatisfy(isUsed) else { return }
         origins = []
         for index in positions.indices { write(index) }
+    }
+
+    private func isUsed(_ origin: Origin) -> Bool {
+        positions.contains { position in position.cursor.offsets.keys.contains { $0.origin == origin } }
     }
 
     private mutating func remove(at index: Int) {
