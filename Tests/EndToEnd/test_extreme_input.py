@@ -87,3 +87,10 @@ def test_an_event_stream_resumes_with_an_id_that_leaves_topics_out(node, topic):
     resumed = Events(node.front, f"topics={topic}/%23", {"Last-Event-ID": stream.last_id})
     assert next(event for event in iter(resumed.next, None) if event.get("topic") == names[-1])["data"] == "new"
     resumed.close()
+
+
+def test_all_rows_arrive_if_a_column_name_fills_a_chunk(node):
+    name = "a" * 60_000
+    sql = f"WITH RECURSIVE c(x) AS (SELECT 0 UNION ALL SELECT x + 1 FROM c LIMIT 9) SELECT x AS {name} FROM c"
+    records = [each for each in conversation(node, {"sql": sql}) if each["type"] == "RECORD"]
+    assert [each["data"]["value"][name] for each in records] == list(range(9))
