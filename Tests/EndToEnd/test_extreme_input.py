@@ -94,3 +94,10 @@ def test_all_rows_arrive_if_a_column_name_fills_a_chunk(node):
     sql = f"WITH RECURSIVE c(x) AS (SELECT 0 UNION ALL SELECT x + 1 FROM c LIMIT 9) SELECT x AS {name} FROM c"
     records = [each for each in conversation(node, {"sql": sql}) if each["type"] == "RECORD"]
     assert [each["data"]["value"][name] for each in records] == list(range(9))
+
+
+def test_messages_with_one_id_that_differ_only_at_the_end_are_both_kept(node, topic):
+    with live(node) as client:
+        client.create(topic)
+        assert [client.publish(topic, "x" * 70_000 + end, messageId="1")["offset"] for end in "aba"] == [1, 2, 1]
+        assert len(client.history(topic)) == 2

@@ -3,9 +3,6 @@
 /// The id alone is not enough. Two anonymous clients, or two browser windows of one user, may both number their
 /// messages from 1.
 package struct RepeatKey: Hashable, Sendable {
-    /// Only this many leading bytes of a payload are compared, along with its length.
-    private static let digestedBytes = 65_536
-
     private let topic: TopicName
     private let publisher: String
     package let messageID: String
@@ -29,7 +26,7 @@ package struct RepeatKey: Hashable, Sendable {
         hasher.combine(event)
         hasher.combine(key)
         hasher.combine(payload.count)
-        payload.withUnsafeBytes { hasher.combine(bytes: .init(rebasing: $0.prefix(Self.digestedBytes))) }
+        payload.withUnsafeBytes { hasher.combine(bytes: $0) }
         digest = hasher.finalize()
     }
 
@@ -45,7 +42,7 @@ package struct RepeatKey: Hashable, Sendable {
         hash.combine(message.key == nil ? 0 : 1)
         hash.combine(message.key ?? "")
         hash.combine(UInt64(message.payload.count))
-        message.payload.withUnsafeBytes { hash.combine(.init(rebasing: $0.prefix(digestedBytes))) }
+        message.payload.withUnsafeBytes { hash.combine($0) }
         return hash.finalize()
     }
 
