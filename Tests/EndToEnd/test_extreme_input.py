@@ -78,13 +78,13 @@ def test_an_event_stream_resumes_with_an_id_that_leaves_topics_out(node, topic):
     with live(node) as client:
         for name in names:
             client.create(name)
-        stream = Events(node.front, f"topics={topic}/%23").await_start()
+        stream = Events(node.front, f"?topics={topic}/%23").await_start()
         for name in names:
             client.publish(name, "old")
             stream.message()
         stream.close()
         client.publish(names[-1], "new")
-    resumed = Events(node.front, f"topics={topic}/%23", {"Last-Event-ID": stream.last_id})
+    resumed = Events(node.front, f"?topics={topic}/%23", {"Last-Event-ID": stream.last_id})
     assert next(event for event in iter(resumed.next, None) if event.get("topic") == names[-1])["data"] == "new"
     resumed.close()
 
