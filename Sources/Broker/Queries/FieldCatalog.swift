@@ -9,7 +9,8 @@ package struct FieldCatalog: Sendable {
     /// The maximum number of paths that are remembered. If there are more, unknown names are accepted too.
     private static let nodeLimit = 4_000
     /// The maximum size of all keys of a remembered path, in bytes. Each name repeats the keys of its parents.
-    private static let pathLimit = 512
+    /// Keys of this size are never changed by `streamSafe`, so they match the keys in the messages.
+    private static let pathLimit = 256
 
     /// What was found at one path.
     private struct Node {
