@@ -23,7 +23,8 @@ extension Shard {
 
     /// - Parameter entries: how many cursor entries count towards the session's limit until the subscription is live.
     private mutating func subscribe(
-        _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, since: Command.Since?, entries: Int, _ command: Command.Subscribe,
+        _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, since: Command.Since?, entries: Int,
+        _ command: Command.Subscribe,
         _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
@@ -47,7 +48,8 @@ extension Shard {
         }
         let needsInterest = mayBeInMemory(filter)
         var task = SubscribeTask(
-            connection: connection, reference: reference, filter: filter, selector: selector, since: since, entryCount: entries,
+            connection: connection, reference: reference, filter: filter, selector: selector, since: since,
+            entryCount: entries,
             snapshot: command.snapshot, presence: command.presence, responds: command.responds, group: command.group,
             holdsInterest: needsInterest, isAnnounced: !command.responds && command.group == nil)
         sessions[sessionIndex].deferReply()

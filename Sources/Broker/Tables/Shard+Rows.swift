@@ -34,7 +34,9 @@ extension Shard {
     }
 
     /// Whether the session's user created the report's schedule, or may read all of that schedule's topics.
-    private func isReportReadable(_ message: Message, publishedAt time: HybridTime, _ sessionIndex: SessionIndex) -> Bool {
+    private func isReportReadable(_ message: Message, publishedAt time: HybridTime, _ sessionIndex: SessionIndex)
+        -> Bool
+    {
         let principal = sessions[sessionIndex].principal
         if access.isAdmin(principal) { return true }
         guard let audience = ScheduleReport.audience(of: message) else { return false }
