@@ -53,6 +53,16 @@ enum InstructionCount {
         _ = unsafeBitCast(dlsym(nil, "prctl"), to: Control.self)(setPtracer, UInt(process), 0, 0, 0)
     }
 
+    /// The instruction pointer of a stopped thread; nil on processors without instructions that repeat.
+    private static func instructionAddress(of thread: Int32, _ trace: Trace) -> Int? {
+        #if arch(x86_64)
+            let (peekUser, offset): (Int32, UInt) = (3, 16 * 8)  // RIP in <sys/reg.h>
+            return trace(peekUser, thread, offset, 0)
+        #else
+            return nil
+        #endif
+    }
+
     /// The code of the child process. After a fork it must not allocate memory or take a lock.
     private static func follow(_ thread: Int32, _ trace: Trace, _ board: UnsafeMutablePointer<Int>) -> Never {
         let (singleStep, detach, seize, interrupt): (Int32, Int32, Int32, Int32) = (9, 17, 0x4206, 0x4207)
@@ -66,12 +76,17 @@ enum InstructionCount {
         var status: Int32 = 0
         _ = trace(interrupt, thread, 0, 0)
         _ = waitpid(thread, &status, allThreads)
-        var count = 0
+        var (count, repetitions, previous) = (0, 0, -1)
         while board[Place.isDone] == 0, trace(singleStep, thread, 0, 0) == 0 {
             _ = waitpid(thread, &status, allThreads)
-            if board[Place.isCounting] == 1 { count += 1 }
+            guard board[Place.isCounting] == 1 else { continue }
+            let address = instructionAddress(of: thread, trace) ?? count
+            if address == previous { repetitions += 1 } else { count += 1 }
+            previous = address
         }
-        board[Place.count] = count
+        // Depending on the addresses, memcpy uses `rep movsb`, which takes a step for each byte, or a loop that takes
+        // about one for every 12 bytes. Both must count alike.
+        board[Place.count] = count + repetitions / 12
         _ = trace(detach, thread, 0, 0)
         _exit(0)
     }
