@@ -23,7 +23,7 @@ package protocol Ledger: AnyObject {
     /// Sequences the deletion of a topic.
     func destroyTopic(_ name: TopicName) -> Result<TopicWrite, Refusal>
 
-    /// Does the work that was deferred until the deliveries of this loop's turn were sent.
+    /// Runs deferred work. Called at the end of an event loop turn, after its deliveries are sent.
     func endTurn()
 
     /// Removes and returns all records in this loop's mailbox, ordered by local sequence number.
@@ -31,14 +31,14 @@ package protocol Ledger: AnyObject {
 
     /// Removes and returns the first `count` records in this loop's mailbox, or all if there are fewer.
     ///
-    /// - Returns: the records, and whether more are left. If so, the caller must call again, because new records do not
-    ///   wake the loop.
+    /// - Returns: the records, and whether more are left. If more are left, the caller must call again, because the
+    ///   loop is not woken until the mailbox has been emptied.
     func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool)
 
-    /// Atomically returns the heads of the topics and all records in this loop's mailbox.
+    /// In one atomic step, reads the topics' heads (their latest offsets) and drains this loop's mailbox.
     ///
-    /// The caller delivers the batch first, and then adds the subscriber. The subscriber then misses only messages that
-    /// the heads already cover.
+    /// The caller delivers the batch first, and then adds the subscriber. That way, the subscriber receives exactly the
+    /// messages after the heads.
     func heads(of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced])
 }
 
@@ -58,8 +58,8 @@ package struct TopicCreation: Sendable {
     package let owner: String
     package let groups: [String]
     package let settings: TopicSettings
-    /// The topic whose dead letters the new topic stores. This generation of the source must still exist. The new
-    /// topic's generation is at least the source's.
+    /// For a dead-letter topic, the topic that its messages come from; otherwise nil. Creation fails unless this
+    /// generation of the source still exists. The new topic's generation is never lower than the source's.
     package let source: TopicDefinition?
 
     package init(

@@ -11,7 +11,8 @@ package struct ControlPlane {
     private var membershipEffects: [MembershipEffect] = []
     /// The local sequence number of the newest member removal that is not synced yet.
     private var unsyncedDeparture: UInt64?
-    /// When synced removals take effect. Zero at startup, for the removals that are already in the registry.
+    /// When to apply the member removals that have been synced; nil if none are pending. It starts at zero, so that the
+    /// first tick applies the removals already in the registry.
     private var departuresAt: MonotonicTime? = .zero
     /// The version of the peer list that the event loops have; nil if the list must be resent.
     private var toldPeers: UInt64?
@@ -21,8 +22,8 @@ package struct ControlPlane {
     /// Whether another member has confirmed the removal of this node while it was leaving.
     package private(set) var isReleased = false
 
-    /// How long the connection to a removed member stays open after the removal is synced. The acknowledgement of the
-    /// removal must arrive in this time.
+    /// How long the connection to a removed member stays open after the removal is synced. This gives the
+    /// acknowledgement of the removal time to reach that member.
     private static let farewell: Duration = .milliseconds(250)
 
     package init(membership: Membership, replication: Replication) {

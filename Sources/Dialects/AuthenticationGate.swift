@@ -21,8 +21,7 @@ package struct AuthenticationGate: Sendable {
         self.allowed = allowed
     }
 
-    /// Returns the refusal of a message that requires authentication, or nil if the conversation should read the
-    /// message.
+    /// Returns a request that refuses the message if it requires authentication. Returns nil if the message may pass.
     ///
     /// Also returns nil if the message has no valid envelope. The conversation then refuses it in the protocol's
     /// format.

@@ -1,8 +1,8 @@
 import Broker
 import Model
 
-/// One client's conversation in one protocol. It turns the client's messages, and the core's replies and notices, into
-/// steps that the connection carries out. Confined to its event loop.
+/// One client's conversation in one protocol. Its inputs are the client's messages and the broker core's replies and
+/// notices. It turns each input into steps for the connection to carry out. Confined to its event loop.
 ///
 /// Most protocols translate one to one (a message to requests, a reply to text) and conform to ``TranslatingDialect``.
 package protocol Dialect: AnyObject {

@@ -6,7 +6,8 @@ import Model
 package struct EventEncoding: Hashable, Sendable {
     /// Together with `variant`, identifies the encoding within the process.
     package let id: UInt8
-    /// What the client chose, such as the fields of a GraphQL subscription. Empty if clients have no choice.
+    /// The client's options that affect the encoding, such as the fields of a GraphQL subscription. Empty if there are
+    /// none.
     private let variant: [UInt8]
     /// Computed once, because fan-out looks up the encoding of every branch.
     private let storedHash: Int

@@ -57,7 +57,7 @@ public final class Subscription: AsyncSequence, Sendable {
     /// The position after the last message that you have read. To resume from there later, pass it as `since`.
     public var cursor: Cursor { Cursor(mailbox.places, of: topic) }
 
-    /// Whether the node still had all missed messages when the subscription started or last resumed.
+    /// Whether the subscription started or last resumed without losing messages.
     public var isRecovered: Bool { mailbox.isRecovered }
 
     /// The number of messages that were lost when the subscription started or last resumed.

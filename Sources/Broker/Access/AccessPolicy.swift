@@ -7,8 +7,10 @@ package enum AccessAction: String, Sendable, CaseIterable {
     /// Publish. Needs Execute in a stream's permission mask. For a table, it needs Create, Update or Delete, depending
     /// on the event.
     case write
-    /// Receive messages as a member of a queue group, or answer a topic's requests. Nobody else gets those messages.
-    /// Needs Read in the permission mask, plus the rights that ``write`` needs. A role must grant `read`, and also
+    /// Receive messages as a member of a queue group, or answer a topic's requests. This takes work away from other
+    /// consumers, so read access is not enough.
+    ///
+    /// The permission mask must grant Read, plus the rights that ``write`` needs. A role must grant `read`, plus either
     /// `consume` or `write`.
     case consume
     /// Create a topic. No permission mask applies, because the topic does not exist yet.
@@ -23,7 +25,7 @@ package enum AccessAction: String, Sendable, CaseIterable {
 package struct Grant: Equatable, Sendable {
     package let actions: [AccessAction]
     package let filters: [TopicFilter]
-    /// Filters that contain the user's own name.
+    /// Filters with the placeholder `{sub}`, which stands for the user's name.
     package let personalFilters: [PersonalFilter]
 
     package init(_ actions: [AccessAction], on filters: [TopicFilter], personal: [PersonalFilter] = []) {
@@ -97,7 +99,8 @@ package struct AccessPolicy: Equatable, Sendable {
         return nil
     }
 
-    /// Explains to operators why `principal` may not perform `action`, and which roles may; nil if the principal may.
+    /// Explains to operators why `principal` may not perform `action`. If a role is missing, the text lists the roles
+    /// that would allow the action. Returns nil if the action is allowed.
     func obstacle(
         to action: AccessAction, _ name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> String? {
@@ -119,8 +122,10 @@ package struct AccessPolicy: Equatable, Sendable {
             + "\(action.rawValue) the topic"
     }
 
-    /// The refusal for an action on a topic that does not exist. If the principal may neither perform the action nor
-    /// create the topic, it gets the same refusal as for an existing topic. This hides which topics exist.
+    /// The refusal for an action on a topic that does not exist.
+    ///
+    /// Only principals that may perform the action or create the topic learn that it is missing. All others get a
+    /// permission error, so they cannot probe which topics exist.
     package func refusalOfMissing(_ name: TopicName, _ action: AccessAction, for principal: Principal) -> Refusal {
         guard let refusal = self.refusal(of: action, on: name, nil, for: principal),
             self.refusal(of: .create, on: name, nil, for: principal) != nil
@@ -128,8 +133,8 @@ package struct AccessPolicy: Equatable, Sendable {
         return refusal
     }
 
-    /// The reason why `principal` may not subscribe to a wildcard; nil if the wildcard could match a topic that the
-    /// principal may read. Each matching topic is checked separately.
+    /// The reason why `principal` may not subscribe to a wildcard; nil if it may. Any `read` grant is enough here,
+    /// because each matching topic is checked separately.
     package func wildcardRefusal(_ filter: TopicFilter, for principal: Principal) -> Refusal? {
         let hasGrant = grants(of: principal).contains { $0.actions.contains(.read) }
         return isAdmin(principal) || hasGrant ? nil : refusal(.read, filter.text, principal)
@@ -149,8 +154,8 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// The reason why a principal may not send a request to a topic's responders; nil if it may.
     ///
-    /// A request needs the same permission as publishing. System topics are different: only an admin can create them,
-    /// so only the permission mask and the token's claim are checked.
+    /// A request needs the same permission as publishing. For a system topic, no role is needed: the permission mask
+    /// and the token's claim decide. This is safe because only an admin can create such a topic.
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {
@@ -160,8 +165,8 @@ package struct AccessPolicy: Equatable, Sendable {
         return nil
     }
 
-    /// The row rights (Create, Update, Delete) that a table's permission mask gives to a principal that may write to
-    /// the table.
+    /// Which of Create, Update and Delete a principal has on a table's rows. The caller must check separately that the
+    /// principal may write to the table.
     package func rowRights(on table: TopicDefinition, for principal: Principal) -> PermissionMask.Rights {
         isAdmin(principal)
             ? TopicDefinition.rowRights : table.rights(of: principal).intersection(TopicDefinition.rowRights)

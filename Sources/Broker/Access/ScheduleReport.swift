@@ -22,8 +22,8 @@ package enum ScheduleReport {
         }
     }
 
-    /// The users who can see a report: the owner of the schedule, and everybody who can read all of `topics`. Returns
-    /// nil if the report names no topics. Earlier versions published such reports.
+    /// Extracts the schedule's owner and topics from a report. They determine who can see the report. Returns nil if
+    /// the report names no topics, as in earlier versions of Roost.
     static func audience(of message: Message) -> (owner: String?, topics: [TopicName])? {
         guard let fields = try? JSONView(parsing: message.payload).fields([topicsKey, ownerKey]),
             let names = fields[0]?.elements(), !names.isEmpty

@@ -50,8 +50,9 @@ package struct AuditedAction: Equatable, Sendable {
         self.init(.changeTopic, on: name.text, changes.compactMap { $0 }.joined(separator: ", "))
     }
 
-    /// Whether the action belongs in the audit log. Requests that are merely invalid do not: they changed nothing and
-    /// violated no permission. Otherwise, clients that try to create their topic at every start would fill the log.
+    /// Whether the action belongs in the audit log. Invalid requests are left out, because they change nothing and
+    /// violate no permission. For example, a client that tries to create an existing topic at every start would
+    /// otherwise fill the log.
     var isOfInterest: Bool {
         switch refusal {
         case nil, .permissionDenied, .unavailable, .internal: true
@@ -70,7 +71,7 @@ extension Retention {
 }
 
 extension Shard {
-    /// Records an action in the audit log. Actions of the nodes themselves are not recorded.
+    /// Records an action in the audit log. Actions of internal users, whose names start with `$`, are not recorded.
     func record(_ action: AuditedAction, _ sessionIndex: SessionIndex, refusal: Refusal? = nil, _ turn: inout Turn) {
         var action = action
         action.refusal = refusal

@@ -14,7 +14,7 @@ package struct CatchUpBuffer {
 
     package init() {}
 
-    /// Registers a reader. For the first reader, buffering starts after this local sequence number.
+    /// Registers a reader. If it is the first reader, the buffer starts to keep the messages after `sequence`.
     package mutating func addReader(after sequence: UInt64) {
         if readerCount == 0 { floor = sequence }
         readerCount += 1

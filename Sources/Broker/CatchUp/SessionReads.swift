@@ -2,12 +2,11 @@ import DequeModule
 
 /// The reads of one session. Only a few run at a time, so that one client cannot monopolize the log.
 ///
-/// The queue has at most one job for each topic that the session follows or subscribes to, and one for each pending
-/// request.
+/// The queue is bounded: it has at most one job per subscribed topic, and one per pending request.
 package struct SessionReads<Job> {
     private var waiting = Deque<Job>()
     private var runningCount = 0
-    /// How many topic names the session's list requests have checked since it last yielded to other sessions.
+    /// The number of topic names scanned for list requests since this session last yielded to other sessions.
     package private(set) var namesChecked = 0
 
     package init() {}

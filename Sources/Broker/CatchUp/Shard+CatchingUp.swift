@@ -44,8 +44,8 @@ extension Shard {
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        // The log may be ahead of the mailbox. After the mailbox is delivered, a reader that has caught up can join the
-        // live stream at once.
+        // The page may contain records that this loop has not delivered yet. Deliver them first, so that a reader that
+        // has caught up can join the live stream at once.
         if case .success(let page) = result, page.reached > topics.deliveredThrough {
             deliver(ledger.drainMailbox(), &turn)
         }
@@ -174,8 +174,8 @@ extension Shard {
         return id
     }
 
-    /// Joins the live stream if the reader has received everything that this loop has delivered. Messages that are
-    /// still missing are taken from the topic's catch-up buffer, if it goes back far enough.
+    /// Moves a reader to the live stream if it has caught up, or if the topic's catch-up buffer holds all the messages
+    /// that it still needs. Returns whether the reader is now live.
     private mutating func joinLiveIfCaughtUp(
         _ reading: TopicFeed.Reading, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) -> Bool {
@@ -209,7 +209,7 @@ extension Shard {
         }
     }
 
-    /// Changes the log position of a session that reads the topic from the log.
+    /// Updates a session's catch-up state for a topic.
     mutating func edit(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ change: (inout TopicFeed.Reading) -> Void) {
         sessions[sessionIndex].feeds[topic]?.edit(change)
     }

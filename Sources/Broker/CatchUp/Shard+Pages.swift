@@ -23,7 +23,7 @@ extension Shard {
         edit(sessionIndex, topic) { $0.after = max($0.after, page.reached) }
     }
 
-    /// Moves a reader forward to a position in the log. The client must not see the messages in between.
+    /// Advances a reader to `cursor` without delivering the messages in between or reporting a gap.
     mutating func skip(to cursor: Cursor, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         for (partition, offset) in cursor.sorted where offset > reader(sessionIndex, topic)?.cursor[partition] ?? .max {
             skip(partition, offset, sessionIndex, topic, &turn)

@@ -18,8 +18,8 @@ package enum Command: Sendable {
     case row(TopicName, key: String)
     /// Runs a query. Answered by one or more ``Reply/rows(_:)``.
     indirect case query(Query)
-    /// Cancels the session's queries whose requests have this id. Each query ends with a chunk that reports the
-    /// cancellation. Answered by ``Reply/queriesCancelled(_:)``.
+    /// Cancels the session's queries that were started with this request id. Each query ends with a chunk that reports
+    /// the cancellation. Answered by ``Reply/queriesCancelled(_:)``.
     case cancelQuery([UInt8])
     /// Replaces the session's principal with that of a new token.
     case authenticate(token: String)
@@ -35,7 +35,7 @@ package enum Command: Sendable {
     indirect case request(Ask)
     /// Replies to a request that this connection received.
     indirect case reply(RequestReply)
-    /// Acknowledges a message that the connection received as a member of a queue group, by the message's number.
+    /// Acknowledges a queue group message. The value is the `ackId` that came with the message.
     case acknowledge(UInt64)
     /// Describes the cluster as this node sees it. Every user may see this.
     case cluster
@@ -62,8 +62,8 @@ package enum Command: Sendable {
         package var presence: PresenceOptions
         /// Whether the connection answers the topic's requests. Only allowed with an exact topic name.
         package var responds: Bool
-        /// Whether the subscriber gets a table's rows before its changes. If nil, defaults to true when the filter has
-        /// no wildcard and `since` is nil.
+        /// Whether the subscriber gets a table's current rows before its changes; nil counts as false. Ignored if
+        /// `since` is set.
         package var snapshot: Bool?
         /// The queue group that the connection joins. Only allowed with an exact topic name, and without `since` or
         /// conditions.
@@ -116,7 +116,7 @@ package enum Command: Sendable {
         case start(ReadStart)
         /// Topics without a cursor start at their oldest message.
         case cursors([TopicName: Cursor])
-        /// Topics without a cursor start at the first message at or after this time.
+        /// Topics without a cursor start at the first message at or after `othersAfter`.
         case recent([TopicName: Cursor], othersAfter: WallTime)
     }
 
@@ -143,7 +143,7 @@ package enum Command: Sendable {
         package var readers = RowDraft.Readers.kept
         /// Whether the change comes from a database that a client mirrors. The message's source is then `database`.
         package var isFromDatabase = false
-        /// The publisher's name in the message; nil for the session's user. Only the node itself sets another name.
+        /// The publisher's name in the message; nil for the session's user. Clients cannot set it; only the node can.
         package var publisher: String?
 
         package init(
@@ -178,7 +178,7 @@ package enum Command: Sendable {
 
     /// One part of the answer to a request.
     package struct RequestReply: Sendable {
-        /// The number by which this connection knows the request.
+        /// The `replyTo` number that came with the request.
         package var replyTo: UInt64
         /// One JSON value, byte for byte. The last reply can be empty.
         package var payload: [UInt8]
@@ -207,7 +207,7 @@ package enum Command: Sendable {
         package var subject: TraceSubject
         /// Whether to trace messages from now on. If false, the reply only describes the subscribers of the topic.
         package var follows: Bool
-        /// The principal whose permissions are checked if the user is not connected; nil if unknown.
+        /// The principal used to check the traced user's permissions when that user is not connected; nil if unknown.
         package var absentee: Principal?
 
         package init(_ subject: TraceSubject, follows: Bool = true, absentee: Principal? = nil) {
@@ -258,7 +258,7 @@ package enum Command: Sendable {
         package var topic: TopicName
         package var since: ReadStart?
         package var until: WallTime?
-        /// Only messages before this position. Clients use it to page backwards, without `since`.
+        /// Only messages before this stamp. Clients use it instead of `since` to page backwards.
         package var before: Stamp?
         /// 1 … 1,000; default 100.
         package var limit: Int
@@ -274,7 +274,7 @@ package enum Command: Sendable {
     }
 }
 
-/// How far a message must get before the publisher receives a reply.
+/// The guarantee that a message must have before the publisher receives a reply.
 package enum Acknowledgement: String, Sendable {
     /// The publisher gets a reply only if the message is refused.
     case none

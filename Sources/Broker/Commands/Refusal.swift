@@ -29,8 +29,7 @@ package enum Refusal: Error, Equatable, Sendable {
     case addressLimit
     /// Too many clients are connecting at the same time.
     case connectRateLimit
-    /// Requests from this web origin, or to this host, need a token. The text says which case applies and how to fix
-    /// it.
+    /// The request needs a token because of its `Origin` or `Host` header. The text gives the cause and the fix.
     case originForbidden(String)
     case subscriptionLimit(Int)
     /// The SQL query is invalid or not allowed. The text gives the reason.
@@ -48,8 +47,9 @@ package enum Refusal: Error, Equatable, Sendable {
     case queryLine(Int, bytes: Int)
     /// The node or the connection has reached its limit of presence entries. The associated value is the limit.
     case presenceLimit(Int)
-    /// The user has reached the limit of acknowledging groups for this topic, or for the cluster if the topic is nil.
-    /// `all` is the total number of groups, and `own` is how many the user created.
+    /// The user cannot create another group with acknowledgements. The limit applies to the given topic, or to the
+    /// whole cluster if the topic is nil. `all` is the number of existing groups, and `own` is how many of them the
+    /// user created.
     case groupLimit(TopicName?, own: Int, all: Int)
     /// The request got no answer, or only part of one.
     case requestFailed(RequestFailure)

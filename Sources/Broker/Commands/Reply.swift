@@ -24,9 +24,9 @@ package enum Reply: Sendable {
     indirect case presence(TopicName, PresenceList)
     case presenceSet(TopicName)
     case typingNoted(TopicName)
-    /// The progress of a request.
+    /// The progress of a request that was sent to a responder.
     indirect case requested(RequestProgress)
-    /// The acknowledgement of the message with this number was sent.
+    /// Confirms a group member's acknowledgement. The value is the `ackId`.
     case acknowledged(UInt64)
     indirect case authenticated(Principal)
     indirect case cluster(ClusterSummary)
@@ -67,13 +67,13 @@ extension Reply {
     }
 }
 
-/// The progress of a request.
+/// The progress of a request that was sent to a responder.
 package enum RequestProgress: Equatable, Sendable {
     /// One reply from the responder. `source` is the responder's session.
     case part(TopicName, payload: [UInt8], source: String, time: WallTime)
     /// The responder has finished after this number of replies.
     case finished(TopicName, replies: Int)
-    /// Tells the responder that its reply to the request with this number was sent.
+    /// Confirms to a responder that its reply was forwarded. The value is the request's `replyTo` number.
     case replyTaken(UInt64)
 }
 
@@ -124,7 +124,7 @@ package enum Notice: Sendable {
     case subscriptionEnded(TopicName, Refusal)
     /// A member of a topic joined, left or changed its state.
     indirect case presence(PresenceEvent)
-    /// The number of members present in a topic that has too many to report individually.
+    /// The number of topic members. Large topics send this instead of individual presence events.
     case presenceCount(TopicName, Int)
     /// Another user started typing. The event `left` means that the user stopped.
     indirect case typing(PresenceEvent)
@@ -132,7 +132,7 @@ package enum Notice: Sendable {
     indirect case request(RequestNotice)
     /// A message for this connection as a member of a queue group.
     indirect case work(DeliveryNotice)
-    /// A refusal that belongs to no single request.
+    /// An error that concerns the connection as a whole, not a particular request.
     case refused(Refusal)
     /// The node's metrics, sent once a second.
     indirect case figures(StatusReport)

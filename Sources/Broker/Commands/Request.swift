@@ -11,7 +11,7 @@ package struct Request: Sendable {
     }
 }
 
-/// Data that a protocol passes with a command and gets back with the reply. The core only reads `wantsReply`.
+/// Data that a protocol passes with a command and gets back with the reply, so that it can match the two.
 package struct RequestReference: Sendable {
     /// The request id that the client chose, as raw text; nil if it gave none.
     package let id: [UInt8]?

@@ -4,12 +4,13 @@ import Model
 /// One node's dispatch state for one queue group: queued messages, in-flight messages, and the read position in the
 /// log.
 ///
-/// A message is *outstanding* from the moment it is enqueued until it is settled. It is settled when it was
-/// acknowledged or abandoned. So every message up to ``taken`` that is not outstanding is settled.
+/// A message is *outstanding* once it is enqueued. It becomes *settled* when it is acknowledged or abandoned. Settled
+/// messages are not tracked individually: they are the messages up to ``taken`` that are no longer outstanding.
 struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
-    /// Each message up to this cursor has been enqueued here or is dispatched by another node.
+    /// How far the dispatcher has read. Each message up to this cursor was either enqueued here or left to another
+    /// node.
     var taken: Cursor
     /// The last local sequence number that the group has read. Used only while it reads from the log.
     var after: UInt64 = 0
@@ -64,13 +65,13 @@ struct GroupDispatcher {
         count(work, 1)
     }
 
-    /// Enqueues a message again, before the messages that were never dispatched.
+    /// Enqueues a message for redelivery, ahead of all new messages.
     mutating func putBack(_ work: Work) {
         again.append(work)
         count(work, 1)
     }
 
-    /// Puts back the next message, because no member had room for it.
+    /// Returns a message to the front of the queue, because no member had room for it.
     mutating func requeue(_ work: Work) {
         again.prepend(work)
         count(work, 1)
@@ -81,7 +82,8 @@ struct GroupDispatcher {
         waitingBytes += change * work.bytes
     }
 
-    /// Whether the queue is full. Groups that read the log use only a fraction of the limits, determined by `share`.
+    /// Whether the queue has reached `limits` divided by `share`. For example, a `share` of 2 checks whether it is half
+    /// full.
     func isFull(_ limits: (messages: Int, bytes: Int), share: Int = 1) -> Bool {
         waitingCount >= limits.messages / share || waitingBytes >= limits.bytes / share
     }
@@ -140,7 +142,8 @@ struct GroupDispatcher {
         inFlight[number] = InFlightMessage(work: work, address: address, deadline: deadline)
     }
 
-    /// Takes back an in-flight message from a member. Returns nil if the session has no message with this number.
+    /// Takes back an in-flight message from a member. Returns nil if the session has no message with this delivery
+    /// number.
     mutating func revoke(_ number: UInt64, from session: String) -> InFlightMessage? {
         guard let flight = inFlight[number], flight.address.session == session else { return nil }
         inFlight[number] = nil
@@ -166,7 +169,7 @@ struct GroupDispatcher {
         waitingBytes = [again, fresh].joined().reduce(0) { $0 + $1.bytes }
     }
 
-    /// The numbers of the messages in flight that meet a condition, oldest first.
+    /// The delivery numbers of the in-flight messages that meet a condition, oldest first.
     func numbers(where condition: (InFlightMessage) -> Bool) -> [UInt64] {
         inFlight.filter { condition($0.value) }.keys.sorted()
     }
@@ -174,7 +177,7 @@ struct GroupDispatcher {
     /// The settled offsets in the partitions for which `isOwned` returns true.
     ///
     /// - Parameters:
-    ///   - floor: the offset of each partition up to which everything is already known to be settled.
+    ///   - floor: returns a partition's offset up to which all messages are already known to be settled.
     ///   - letters: messages not yet written to the dead-letter topic. They are still outstanding.
     func settled(after floor: (Partition) -> UInt64, except letters: [Work], where isOwned: (Partition) -> Bool)
         -> OffsetRanges

@@ -1,6 +1,6 @@
 import Model
 
-/// The members of the queue groups that one event loop is responsible for. They can be connected to any node.
+/// The members of the queue groups that one event loop dispatches to. The members can be connected to any node.
 package struct GroupMembers {
     private let home: NodeID
     private var balancers: [GroupKey: LoadBalancer<GroupMember>] = [:]
@@ -49,7 +49,7 @@ struct GroupMember: Assignee {
     let address: ConnectionAddress
     /// How long the member has to acknowledge a message.
     var ackTimeout: Duration
-    /// The numbers of the member's messages in flight.
+    /// The delivery numbers of the member's in-flight messages.
     var inFlight: Set<UInt64> = []
     var bytes = 0
     /// Whether the member is briefly paused because it declined a message.

@@ -1,13 +1,13 @@
 import Model
 
-/// The connections of one event loop that are members of queue groups, and the messages that they must acknowledge.
+/// Tracks which of an event loop's connections are in queue groups, and which messages they have yet to acknowledge.
 ///
 /// A member subscribes to the topic like any other subscriber, but receives only the messages that are dispatched to
 /// it. It acknowledges each message by a number that is only valid on its connection.
 package struct GroupMemberships {
     private let settings: ShardSettings
     private let place: ShardLocation
-    /// Only connections that are members of groups. Most connections are not.
+    /// Per-connection state. Only group members have an entry, because most connections never join a group.
     private var clients: [ConnectionID: Client] = [:]
     /// The number of memberships that this loop has announced.
     package private(set) var announcedCount = 0
@@ -27,7 +27,7 @@ package struct GroupMemberships {
         var ackTimeout: Duration
         /// Whether the subscription is active, so that the member can receive messages.
         var isLive = false
-        /// The newest offsets that the member knows about.
+        /// The highest offsets reported to the member so far.
         var told = Cursor()
     }
 
@@ -41,8 +41,8 @@ package struct GroupMemberships {
         clients.isEmpty ? nil : clients[connection]?.groups[topic]?.key
     }
 
-    /// Why a connection may not join a queue group in one more topic; nil if it may, or if it is already in a group in
-    /// this topic.
+    /// Checks the presence limits before a connection joins a queue group. Returns nil if there is room, or if the
+    /// connection is already in a group on this topic.
     ///
     /// - Parameter announced: the total number of presence entries, of any kind, that this loop has announced.
     package func refusal(_ topic: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
@@ -122,8 +122,8 @@ package struct GroupMemberships {
         return number
     }
 
-    /// The offsets to report to a member before it receives a message. They belong to earlier messages, which went to
-    /// other members.
+    /// Returns the cursor update to send to a member ahead of a message. The update moves the member's cursor past
+    /// earlier messages that went to other members.
     ///
     /// - Parameter unseen: the offsets that were not reported to the member yet. Offsets after the message remain in
     ///   `unseen`.
@@ -169,7 +169,7 @@ package struct GroupMemberships {
         edit(connection) { $0.work.remove(number) }
     }
 
-    /// Forgets messages that were dispatched by nodes that are gone. Another node dispatches them again.
+    /// Forgets the unacknowledged messages that came from ended runs. Another node redelivers them.
     package mutating func forgetDeliveries(ofRunsExcept living: Set<Origin>) {
         for connection in clients.keys.sorted() {
             edit(connection) { [place] client in

@@ -3,10 +3,10 @@ import Model
 
 /// The progress of a group with acknowledgements, as stored in the topic `$groups`.
 ///
-/// Each node writes what it has settled in the partitions that it dispatches, and merges what the others have written.
-/// A message that one node has settled is settled on all nodes.
+/// Each node records which messages are settled in the partitions that it dispatches. It also merges the records of the
+/// other nodes, so a message that is settled on one node becomes settled on all.
 ///
-/// The messages are JSON, so that people can read them:
+/// Records are stored as JSON, so that people can read them:
 /// `{"topic","group","user","generation","start","done","settled"}`. Cursors and ranges are in their compact text form.
 package struct GroupRecord: Equatable {
     /// The topic that stores the records.
@@ -27,8 +27,8 @@ package struct GroupRecord: Equatable {
     package var start: Cursor
     /// All messages up to here were acknowledged or abandoned.
     private(set) var done: Cursor
-    /// Messages after `done` that were acknowledged or abandoned, while earlier ones are still outstanding. Older
-    /// versions neither write nor read this field.
+    /// Messages beyond `done` that were acknowledged or abandoned out of order. Older versions of Roost ignore this
+    /// field.
     private(set) var settled = OffsetRanges()
 
     /// The maximum number of ranges in ``settled``. If there are more, only the longest are kept. After a crash, the
@@ -61,8 +61,8 @@ package struct GroupRecord: Equatable {
             return nil
         }
         guard let text = view["settled"]?.string else { return }
-        // A later version may write the ranges in another format. Without them, some messages are delivered again, but
-        // none is lost.
+        // Ignore ranges that cannot be parsed, because a later version may use another format. Some messages are then
+        // redelivered, but none is lost.
         do throws(FormatError) { settled = try OffsetRanges(compactText: text) } catch { return }
         absorbSettled()
     }
@@ -103,7 +103,8 @@ package struct GroupRecord: Equatable {
     /// record has settled.
     mutating func merge(_ other: GroupRecord) {
         var other = other
-        // Messages between the two start cursors are settled only if one of the records says so.
+        // If the starts differ, the record with the later start says nothing about the messages between them. Convert
+        // `done` to explicit ranges, so that the merge does not mark those messages as settled.
         let differing = Set(start.offsets.keys).union(other.start.offsets.keys).filter { start[$0] != other.start[$0] }
         openDone(of: differing)
         other.openDone(of: differing)
@@ -141,7 +142,7 @@ package struct GroupRecord: Equatable {
     /// Whether the group has not settled any message yet.
     var isUnused: Bool { settled.isEmpty && !done.offsets.contains { $0.value > start[$0.key] } }
 
-    /// The offset up to which the group needs no more messages of a partition.
+    /// The last offset of a partition that the group can skip. Messages up to it are settled or predate the group.
     func floor(of partition: Partition) -> UInt64 { max(start[partition], done[partition]) }
 
     /// Whether a message was acknowledged or abandoned, on any node.

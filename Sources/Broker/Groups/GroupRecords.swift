@@ -2,15 +2,15 @@ import Model
 
 /// The records of all groups with acknowledgements, as merged from `$groups`.
 ///
-/// Every such group uses memory on each node, even without members. So a group expires unless its record is renewed in
-/// `$groups`. This type decides which groups have expired, and which records must be written again to prevent that. It
-/// also counts the groups towards the limits of the users who created them.
+/// Every such group uses memory on each node, even if it has no members. A group therefore expires unless its record is
+/// renewed, that is, written to `$groups` again. This type tracks expiry and renewal, and enforces the limits on groups
+/// per user.
 package struct GroupRecords {
-    /// What a record from `$groups` has changed.
+    /// The result of merging a record from `$groups`.
     package enum Change {
-        /// Nothing changed, because the record is older than the known group, or there are too many groups.
+        /// The record was ignored: it belongs to an older generation of the topic, or there are too many groups.
         case none
-        /// The known group has expired, and there is no room for the new one.
+        /// The existing group with this name has expired, and the group limit leaves no room for its replacement.
         case expired
         /// There is a new group. It replaces an earlier group with the same name, if there was one.
         case created
@@ -21,7 +21,7 @@ package struct GroupRecords {
     private let settings: ShardSettings
     private let origin: Origin
     private var known = KnownGroups()
-    /// When to check which records must be renewed, so that no node forgets a group that has members.
+    /// When the next renewal check is due. Renewals keep nodes from forgetting a group that has members.
     private(set) var renewalsAt = MonotonicTime.distantFuture
     private var isRenewalDue = false
     /// The earliest time of the next search for expired groups.
@@ -41,7 +41,7 @@ package struct GroupRecords {
 
     package subscript(key: GroupKey) -> GroupRecord? { known[key]?.record }
 
-    /// What is known about a group; nil if its topic has another generation.
+    /// Looks up a group; nil if it is unknown or belongs to another generation of the topic.
     func group(_ key: GroupKey, generation: UInt32) -> KnownGroup? {
         known[key].flatMap { $0.record.generation == generation ? $0 : nil }
     }
@@ -76,7 +76,7 @@ package struct GroupRecords {
         _ record: GroupRecord, from item: Sequenced, hasMembers: Bool, _ topics: Topics, at now: MonotonicTime
     ) -> Change {
         let key = record.key
-        // The old group has expired. This record starts a new group with the same name.
+        // If the existing group has expired, this record starts a new group with the same name.
         let hasExpired = isExpired(key, hasMembers: hasMembers, at: item.record.time.wall, topics)
         if hasExpired { known[key] = nil }
         guard var group = known[key], group.record.generation >= record.generation else {
@@ -124,8 +124,8 @@ package struct GroupRecords {
         return time.milliseconds - group.spokenOfAt.milliseconds > lifetime(of: group.record, topics).milliseconds
     }
 
-    /// How long a group exists after its newest record. A group that never settled a message expires sooner, unless the
-    /// topic's owner created it.
+    /// How long a group survives without a new record. Groups that have never settled a message get a shorter lifetime,
+    /// except those that the topic's owner created.
     private func lifetime(of record: GroupRecord, _ topics: Topics) -> Duration {
         let owner = topics[record.key.topic]?.definition.owner
         return record.isUnused && record.user != owner ? settings.unusedGroupMemory : settings.groupMemory
@@ -158,8 +158,8 @@ package struct GroupRecords {
         return true
     }
 
-    /// Returns this loop's groups whose records must be renewed before `$groups` drops the record or the group expires.
-    /// The result is empty if no check is due.
+    /// Returns the groups among `keys` whose records must be renewed now; empty if no check is due. A record needs
+    /// renewal before retention drops it from `$groups`, and before its group expires.
     ///
     /// Groups that had no members for a long time are not renewed.
     package mutating func dueRenewals(

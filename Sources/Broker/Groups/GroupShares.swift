@@ -1,12 +1,11 @@
 import Model
 
-/// Decides which partitions this node dispatches to acknowledging groups: its own partitions, and a share of those left
-/// by ended origins.
+/// Decides which partitions this node dispatches. It always dispatches its own. For groups with acknowledgements, it
+/// also takes over some partitions of ended runs.
 ///
-/// Each partition of an ended origin is dispatched by one living node. All nodes calculate the same result, if they
-/// know the same living nodes. They therefore reassign partitions only after the cluster has been stable for
-/// ``ShardSettings/takeoverDelay``. If nodes keep starting and stopping, reassignment happens after
-/// ``ShardSettings/takeoverTimeout`` anyway.
+/// One live node takes over each such partition. Nodes agree on the choice only if they agree on which nodes are alive.
+/// So they wait until the cluster has been stable for ``ShardSettings/takeoverDelay``. If nodes keep starting and
+/// stopping, the wait ends after ``ShardSettings/takeoverTimeout``.
 package struct GroupShares {
     private let own: Origin
     private let delay: Duration
@@ -18,8 +17,8 @@ package struct GroupShares {
     package private(set) var settled: Set<Origin>?
     /// For each origin in `settled` that is no longer alive, the time when it disappeared.
     private var wentAt: [Origin: MonotonicTime] = [:]
-    /// Origins that counted as dead at the last assignment but have been seen alive since. This node skipped their
-    /// messages while they were alive.
+    /// Origins that have appeared or reappeared since the last assignment. This node skips the messages of a live
+    /// origin, so it must reread them if it takes over.
     private var returned: Set<Origin> = []
     /// When ``reassign(at:)`` must be called.
     package private(set) var dueAt = MonotonicTime.distantFuture
@@ -31,9 +30,9 @@ package struct GroupShares {
         (delay, timeout, firstDelay) = (settings.takeoverDelay, settings.takeoverTimeout, settings.firstTakeover)
     }
 
-    /// Starts to wait for other nodes at startup.
+    /// Schedules the first assignment after startup. The delay gives this node time to discover its peers.
     ///
-    /// - Returns: when the wait ends.
+    /// - Returns: when the assignment is due.
     package mutating func scheduleFirstAssignment(at now: MonotonicTime) -> MonotonicTime {
         dueAt = now + firstDelay
         limit = dueAt + timeout
@@ -42,7 +41,7 @@ package struct GroupShares {
 
     /// Whether this node dispatches a partition's messages.
     package func includes(_ partition: Partition, of key: GroupKey) -> Bool {
-        // A newly discovered origin dispatches all of its own messages.
+        // A live origin dispatches its own messages, even if the last assignment did not know about it.
         partition.origin == own || !living.contains(partition.origin) && included(partition, of: key)
     }
 
@@ -60,12 +59,13 @@ package struct GroupShares {
     /// Whether an origin counted as dead at the last assignment but has been seen alive since.
     package func hasReturned(_ run: Origin) -> Bool { returned.contains(run) }
 
-    /// Whether an origin is alive or has just disappeared. No other node has taken over its partitions yet.
+    /// Whether an origin is alive, or disappeared so recently that its partitions have not been reassigned yet.
     package func hasSeenLately(_ run: Origin) -> Bool { living.contains(run) || wentAt[run] != nil }
 
     /// Updates the set of live origins.
     ///
-    /// - Parameter hasOtherNews: whether something else has changed too, in which case `runs` may be unchanged.
+    /// - Parameter hasOtherNews: whether the call was triggered by another change, such as reachability. If so, and
+    ///   `runs` is unchanged, no assignment is scheduled.
     /// - Returns: when ``reassign(at:)`` is due; nil if nothing changed.
     package mutating func update(_ runs: Set<Origin>, hasOtherNews: Bool, at now: MonotonicTime) -> MonotonicTime? {
         let before = living
@@ -92,8 +92,8 @@ package struct GroupShares {
         return before != settled || !returned.isEmpty ? returned : nil
     }
 
-    /// The origins that disappeared less than `delay` ago. A different change triggered this assignment, so each of
-    /// them counts as alive until its own delay has elapsed.
+    /// Returns the origins that disappeared less than `delay` ago. They still count as alive in this assignment. Also
+    /// schedules another assignment for when the first of their delays ends.
     private mutating func justGone(at now: MonotonicTime) -> [Origin] {
         wentAt = wentAt.filter { $0.value + delay > now }
         if let first = wentAt.values.min() {

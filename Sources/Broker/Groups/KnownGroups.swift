@@ -59,10 +59,11 @@ struct KnownGroups {
         return nil
     }
 
-    /// Whether a user can create another group if there are `all` groups, of which the user created `own`.
+    /// Whether a user can create another group. `all` is the number of existing groups, and `own` is how many of them
+    /// the user created.
     ///
-    /// One user can create at most half of the allowed groups, so nobody can exhaust the limit alone. If several users
-    /// exhaust it together, managers and users with very few groups can still create groups.
+    /// An ordinary user can create at most half of the allowed groups, and so cannot exhaust the limit alone. Once the
+    /// limit is reached, only managers and users with very few groups can create more.
     private static func hasRoom(_ limit: Int, all: Int, own: Int, _ manages: Bool) -> Bool {
         guard all < reserve * limit else { return false }
         if manages { return own < limit }

@@ -1,7 +1,6 @@
 import Model
 
-/// Ranges of offsets for each partition. Groups use them for messages that are settled while earlier ones are
-/// outstanding.
+/// Ranges of offsets for each partition. Queue groups use them to track messages that were settled out of order.
 package struct OffsetRanges: Equatable {
     /// Contains no empty sets.
     private var sets: [Partition: RangeSet<UInt64>] = [:]
@@ -50,9 +49,9 @@ package struct OffsetRanges: Equatable {
         for (partition, set) in other.sets { sets[partition, default: RangeSet()].formUnion(set) }
     }
 
-    /// Removes the offsets up to `floor`, and any contiguous offsets after it.
+    /// Removes the offsets up to `floor`. If a range starts directly after `floor`, removes that range too.
     ///
-    /// - Returns: the last removed offset after `floor`; `floor` if there is none.
+    /// - Returns: the last offset of that range; `floor` if there is no such range.
     mutating func removePrefix(after floor: UInt64, of partition: Partition) -> UInt64 {
         guard var set = sets[partition] else { return floor }
         let next = floor.addingWithSaturation(1)

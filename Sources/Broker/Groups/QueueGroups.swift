@@ -21,7 +21,7 @@ package struct QueueGroups {
     private var shares: GroupShares
     /// Living nodes that this node cannot reach. Group members connected to them get no messages.
     private var unreachable: Set<NodeID> = []
-    /// The group of each message in flight, by the message's number.
+    /// The group of each in-flight message, keyed by delivery number.
     private var groupsOfDeliveries: [UInt64: GroupKey] = [:]
     /// Groups that have messages to dispatch or to read in the next round.
     private var restless: Set<GroupKey> = []
@@ -31,11 +31,12 @@ package struct QueueGroups {
     private var deadLetters: [(key: GroupKey, work: GroupDispatcher.Work)] = []
     /// Acknowledgements that did not reach the node that dispatched the message. They are sent again.
     private var untold: [(id: DeliveryID, session: String)] = []
-    /// When the next round is due.
+    /// When the next round is due. A round does the scheduled work: takeovers, dead letters, progress records and
+    /// retries.
     private var dueAt = MonotonicTime.distantFuture
-    /// When the changed records are written.
+    /// When the progress of the groups in `changed` is next written to `$groups`.
     private var recordsAt = MonotonicTime.distantFuture
-    /// Whether groups with acknowledgements get no more messages, because the node is about to stop.
+    /// Whether dispatching to groups with acknowledgements is paused, because the node is about to stop.
     private var isPaused = false
 
     package init(settings: ShardSettings, place: ShardLocation) {
@@ -229,7 +230,7 @@ package struct QueueGroups {
     /// Sends waiting messages to members until no member has room.
     private mutating func dispatch(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard dispatchers[key] != nil else { return }
-        // If too many dead letters wait to be written, nothing is dispatched, so that their number does not grow.
+        // Stop dispatching while the backlog of unwritten dead letters is full, so that it cannot keep growing.
         guard deadLetters.count < settings.groupWaiting, !(isPaused && key.acknowledges) else {
             restless.insert(key)
             return
@@ -272,7 +273,8 @@ package struct QueueGroups {
         turn.emit(.peerMessage(.work(peerMessage), to: address.node, loop: address.loop))
     }
 
-    /// Handles a member's acknowledgement of a message. If the group does not use acknowledgements, receipt is enough.
+    /// Handles a member's acknowledgement of a message. In a group without acknowledgements, the member's event loop
+    /// sends this automatically on delivery.
     package mutating func acknowledged(_ id: DeliveryID, by session: String, _ topics: inout Topics, _ turn: inout Turn)
     {
         guard let (key, _) = revoke(id, from: session, &turn) else { return }
@@ -407,10 +409,10 @@ package struct QueueGroups {
 
     // MARK: Stopping
 
-    /// Whether a member has not yet acknowledged a message that this loop has dispatched.
+    /// Whether any message that this loop dispatched is still unacknowledged.
     package var hasMessagesInFlight: Bool { !groupsOfDeliveries.isEmpty }
 
-    /// Stops dispatching to groups with acknowledgements, and makes their unwritten progress due now.
+    /// Stops dispatching to groups with acknowledgements, and schedules an immediate write of their progress.
     package mutating func pause(_ turn: inout Turn) {
         isPaused = true
         guard !changed.isEmpty else { return }
@@ -428,25 +430,26 @@ package struct QueueGroups {
 
     /// Updates the origins of the live peers.
     ///
-    /// - Parameter hasOtherNews: whether something else changed too. In that case `runs` may be unchanged.
+    /// - Parameter hasOtherNews: whether the call was triggered by another change, such as reachability. If so, `runs`
+    ///   may be unchanged.
     package mutating func peersChanged(_ runs: Set<Origin>, hasOtherNews: Bool, _ turn: inout Turn) {
         if let time = shares.update(runs, hasOtherNews: hasOtherNews, at: turn.now.monotonic) { wake(at: time, &turn) }
     }
 
-    /// Whether this node has decided at least once which partitions it takes over.
+    /// Whether the first partition assignment since startup has been made.
     package var hasSettledShares: Bool { shares.settled != nil }
 
     /// Updates which living nodes are unreachable.
     package mutating func reachChanged(_ nodes: Set<NodeID>, hasRecovered: Bool, _ turn: inout Turn) {
         unreachable = nodes
         guard hasRecovered else { return }
-        // Messages queued for group members on these nodes can be sent now.
+        // Some nodes are reachable again, so their group members can take queued messages.
         restless.formUnion(dispatchers.keys)
         wake(at: turn.now.monotonic, &turn)
     }
 
-    /// If a reassignment is due, takes over partitions of nodes that are gone, and releases partitions that other nodes
-    /// dispatch now. Also resends acknowledgements that did not arrive.
+    /// Reassigns partitions if that is due: takes over those of ended runs, and releases those that now belong to
+    /// another node. Also resends lost acknowledgements.
     ///
     /// - Returns: the origins that count as alive; nil if nothing changed. Group members on this loop can still
     ///   acknowledge messages from these origins.
@@ -494,7 +497,7 @@ package struct QueueGroups {
             dispatchers[key]!.skipped.removeAll(of: partition)
         }
         dispatchers[key]!.taken = Cursor(offsets)
-        // The result of a pending read would belong to the old position.
+        // Discard any pending read, because it started from the old cursor.
         dispatchers[key]!.read = nil
         if dispatchers[key]!.isCaughtUp { fallBehind(key, after: 0, &topics) } else { dispatchers[key]!.after = 0 }
     }
@@ -512,7 +515,7 @@ package struct QueueGroups {
 
     // MARK: Records
 
-    /// Handles a page of `$groups`. Records that arrive in the meantime are merged immediately.
+    /// Handles a page of `$groups` during startup. New records do not wait for this read; they are merged on arrival.
     package mutating func recordsPage(_ result: Result<TopicPage, Refusal>, _ topics: inout Topics, _ turn: inout Turn)
     {
         reader.endRead()
@@ -560,8 +563,8 @@ package struct QueueGroups {
         }
     }
 
-    /// Rewinds to before the point where this node started dispatching. Messages that it has already enqueued are
-    /// skipped.
+    /// Rewinds the dispatcher after a merged record has moved the group's start to an earlier offset. Messages that
+    /// were already enqueued are not enqueued again.
     private mutating func goBack(
         _ key: GroupKey, _ partitions: Set<Partition>, from before: GroupRecord, _ topics: inout Topics
     ) {
@@ -610,7 +613,8 @@ package struct QueueGroups {
         return changes
     }
 
-    /// Returns the records to write before ``takeOver(_:_:)``, which forgets the progress in released partitions.
+    /// Returns the records to write before ``takeOver(_:_:)``. That call discards the progress in the partitions that
+    /// it releases, so the progress must be saved first.
     mutating func takeRecordsBeforeTakeover(at now: MonotonicTime) -> [GroupRecord] {
         shares.dueAt <= now ? changedRecords() : []
     }
@@ -639,8 +643,8 @@ package struct QueueGroups {
 
     // MARK: Creating and forgetting groups
 
-    /// The record to write before a member joins a group with acknowledgements; nil if all nodes already know the
-    /// group.
+    /// Returns the record to write before a member joins a group with acknowledgements. Returns nil if the group exists
+    /// and its record needs no renewal.
     ///
     /// - Parameters:
     ///   - user: the user who creates the group, if it is new.

@@ -1,8 +1,8 @@
 import JSON
 import Model
 
-// If no member of a group acknowledges a message after the maximum number of attempts, the message goes to a
-// dead-letter topic. Everyone who may read the original topic may also read its dead letters.
+// A message that is still unacknowledged after the maximum number of attempts goes to a dead-letter topic. Everyone who
+// may read the original topic may also read its dead letters.
 
 extension Shard {
     mutating func writeDeadLetters(_ turn: inout Turn) {
@@ -37,8 +37,8 @@ extension Shard {
         guard let definition = topics[topic]?.definition else { return nil }
         if let letters {
             if letters.keepsDeadLetters(of: definition) { return name }
-            // These dead letters belong to an earlier topic with this name. A node with an older version deleted that
-            // topic, but not its dead letters.
+            // These dead letters are left over from a deleted topic with the same name. Older versions of Roost did not
+            // delete dead letters together with their topic.
             _ = ledger.destroyTopic(name)
         }
         // Dead letters have the same retention as their topic, unless the configuration has a rule for them.

@@ -10,7 +10,8 @@ extension Shard {
 
     /// Prepares a clean stop: groups with acknowledgements get no more messages, and their progress is written now.
     ///
-    /// - Returns: whether no message is in flight. If one is, call this again to write later acknowledgements.
+    /// - Returns: true if no message is in flight. Otherwise, call this again later to save the remaining
+    ///   acknowledgements.
     package mutating func pauseGroups(at now: Now, into effects: inout [ShardEffect]) -> Bool {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
@@ -19,7 +20,7 @@ extension Shard {
         return !groups.hasMessagesInFlight
     }
 
-    /// Gives messages to groups again after a stop was cancelled.
+    /// Resumes dispatching after a shutdown was cancelled.
     package mutating func resumeGroups(at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
@@ -89,8 +90,8 @@ extension Shard {
         return memberships.refusal(name, sessions[sessionIndex].connection, announced: announcedCount)
     }
 
-    /// Records the start position of an acknowledging group on a majority of the nodes before the group gets its first
-    /// member. From then on, the group loses no messages.
+    /// Makes sure that the record of a group with acknowledgements is durable before a member joins. For a new group,
+    /// the start cursor must reach a majority of the nodes. From then on, the group loses no messages.
     mutating func recordGroup(
         _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {

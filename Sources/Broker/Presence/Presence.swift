@@ -2,13 +2,14 @@ import Model
 
 /// Tracks which of an event loop's connections are present or typing in a topic, and which observe these events.
 ///
-/// A member of a topic is a connection that has subscribed to it with presence. The loop announces its own members, and
-/// receives those announcements just like the ones from other loops. So all loops see the events in the same order.
+/// A topic member is a connection that has subscribed with presence. The loop does not notify observers about its own
+/// members directly. It announces each change and waits for the announcement to come back, so that all loops see the
+/// events in the same order.
 package struct Presence {
     private let settings: ShardSettings
     /// The topics in which each connection is a member, and its state there.
     private var members: [ConnectionID: [TopicName: PresenceEntry]] = [:]
-    /// The number of these memberships.
+    /// The total number of entries in `members`, across all connections.
     package private(set) var announcedCount = 0
     /// The connections that receive presence events of a topic, in the order in which they subscribed.
     private var observers: [TopicName: ConnectionList] = [:]
@@ -30,7 +31,7 @@ package struct Presence {
 
     // MARK: Members
 
-    /// Why a subscription may not have the presence events that it asks for; nil if it may.
+    /// Checks the presence options of a subscription. Returns nil if they are allowed.
     ///
     /// - Parameter announced: the total number of presence entries, of any kind, that this loop has announced.
     package func refusal(
@@ -109,7 +110,7 @@ package struct Presence {
         turn.answer(.presenceSet(name), participant.connection, reference)
     }
 
-    /// Announces the new user of a session in all topics where the session is a member.
+    /// Updates a session's presence entries after it has authenticated as a different user.
     package mutating func userChanged(_ participant: Participant, _ turn: inout Turn) {
         for (name, entry) in (members[participant.connection] ?? [:]).sorted(by: { $0.key < $1.key })
         where entry.user != participant.user {
@@ -118,8 +119,8 @@ package struct Presence {
         }
     }
 
-    /// Tells the observers that a member joined, left or changed, on any node. In a topic with many members, they get
-    /// the number of members later.
+    /// Tells the observers that a topic member joined, left or changed, on any node. In a large topic, schedules a
+    /// member count instead.
     package mutating func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         let name = event.key.place.topic
         guard let observers = observers[name] else { return }
@@ -143,7 +144,7 @@ package struct Presence {
 
     // MARK: Typing
 
-    /// Records that the user is typing, and announces it if that is new.
+    /// Records that the user is typing. Announces it unless the user was already typing in this topic.
     ///
     /// - Returns: false if the user is typing in too many topics.
     package mutating func startTyping(

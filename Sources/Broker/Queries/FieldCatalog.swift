@@ -6,10 +6,12 @@ package struct FieldCatalog: Sendable {
     package static let fieldLimit = 500
     /// The maximum depth at which fields are searched. Deeper values are treated as part of their parent.
     private static let depthLimit = 8
-    /// The maximum number of paths that are remembered. If there are more, unknown names are accepted too.
+    /// The maximum number of paths in the catalog. Beyond this limit, the catalog is incomplete, so queries may also
+    /// use names that it does not contain.
     private static let nodeLimit = 4_000
-    /// The maximum size of all keys of a remembered path, in bytes. Each name repeats the keys of its parents.
-    /// Keys of this size are never changed by `streamSafe`, so they match the keys in the messages.
+    /// The maximum total size of the keys in one path, in bytes. It bounds memory use, because each field name repeats
+    /// the keys of its parents. `streamSafe` never alters keys this short, so they still match the keys in the
+    /// messages.
     private static let pathLimit = 256
 
     /// What was found at one path.
@@ -21,23 +23,24 @@ package struct FieldCatalog: Sendable {
         var members: [String: Int] = [:]
         /// The object's members, keyed by lowercase name.
         var folded: [String: [Int]] = [:]
-        /// How many dot-separated levels the object's keys have. A key that contains dots looks like several levels.
+        /// The distinct numbers of dot-separated parts in the object's keys. For the keys `a` and `b.c`, this is {1,
+        /// 2}.
         var levelCounts: Set<Int> = []
         /// The node shared by all elements, if the value was an array.
         var elements: Int?
         var isField = false
         /// The type of the values, ignoring nulls.
         var type: ValueType?
-        /// Whether there may be more fields below: a value was null or too deep to search.
+        /// Whether this path may have nested fields that are unknown, because its value was null or too deep to search.
         var isOpen = false
 
-        /// Whether any name is accepted below this path, because nothing was found that could rule it out.
+        /// Whether a query may use any name below this path, because the structure of the value is unknown.
         var letsAnyName: Bool { members.isEmpty && elements == nil && (isOpen || !isField) }
     }
 
     /// The common type of a field's values. SQL compares numbers with numbers and texts with texts.
     package enum ValueType: Sendable {
-        /// Numbers and booleans. SQL calculates with booleans as 1 and 0.
+        /// Numbers and booleans. SQL treats booleans as 1 and 0.
         case number
         case text
         case mixed
@@ -55,12 +58,11 @@ package struct FieldCatalog: Sendable {
     }
 
     private var nodes = [Node(steps: [], isInArray: false)]
-    /// The fields that `*` expands to: all values except objects with fields of their own, in the order in which they
-    /// were found.
+    /// The fields that `*` expands to, in order of discovery. A nested object is represented by its fields.
     package private(set) var fields: [FieldPath] = []
     /// The number of messages that were read.
     package private(set) var count = 0
-    /// Whether all fields of these messages are remembered.
+    /// Whether the catalog holds every field that was found. False once a size limit is exceeded.
     package private(set) var isComplete = true
 
     package init() {}
@@ -173,7 +175,7 @@ package struct FieldCatalog: Sendable {
         guard let first = rest.first else { return candidates.append(Candidate(steps: steps, fit: fit)) }
         let node = nodes[place]
         if node.letsAnyName {
-            // One candidate of this kind is enough, because only the first is used and all have the same name.
+            // Only the first `.open` candidate is used, so do not add another.
             if candidates.contains(where: { $0.fit == .open }) { return }
             return candidates.append(Candidate(steps: steps + rest, fit: .open))
         }
@@ -185,8 +187,8 @@ package struct FieldCatalog: Sendable {
             if let elements = node.elements, let number = Int(key), number >= 0 {
                 match(rest.dropFirst(), at: elements, steps + [.element(number)], fit, into: &candidates)
             }
-            // A key can contain dots. Try only the level counts that existing keys have, so that long names cost no
-            // extra work.
+            // A key can contain dots, so several steps may form one key. Try only the lengths in `levelCounts`, so that
+            // long names cost no extra work.
             var key = key
             var end = rest.startIndex + 1
             for count in node.levelCounts.sorted() {

@@ -5,8 +5,8 @@ package struct FieldPath: Hashable, Sendable {
     package enum Step: Hashable, Sendable {
         /// The member with exactly this key.
         case member(String)
-        /// The object member with this key, falling back to a case-insensitive match. In an array, the element with
-        /// this index. This step is used for names that were not found in any message yet.
+        /// A lenient step, for names that no message has contained yet. In an object, it selects this key, falling back
+        /// to a case-insensitive match. In an array, the text is read as an index.
         case likeMember(String)
         /// An element, counted from 0.
         case element(Int)

@@ -3,8 +3,8 @@ import Model
 
 /// An SQL query over topics. Each topic is a table.
 ///
-/// The answer is one or more ``Reply/rows(_:)`` with the same reference. The last one has an `end`. The query can also
-/// be refused, even after some rows, and then the refusal is the last reply.
+/// The answer is one or more ``Reply/rows(_:)`` with the same reference. The last reply has an `end`. If the query
+/// fails, the last reply is a refusal instead, even if some rows were already sent.
 ///
 /// The next chunk is only produced when the connection has room for it. So a client that does not read uses no extra
 /// memory. ``Command/cancelQuery(_:)`` ends the query early.
@@ -102,7 +102,7 @@ package enum QueryParameters: Sendable, Equatable {
     }
 }
 
-/// The limits of a query; nil for the node's own limit.
+/// The limits of a query. Where a value is nil, the node's limit applies.
 package struct QueryLimits: Sendable, Equatable {
     /// The total time, including the time in which the client reads the result.
     package var time: Duration?

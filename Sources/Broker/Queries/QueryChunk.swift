@@ -28,8 +28,8 @@ package struct QueryColumn: Sendable, Equatable {
     package let name: String
     /// The special meaning of the column, for protocols that show it differently.
     package let role: Role
-    /// Field names of earlier message columns. When a row is shown as one object, any field of this column that clashes
-    /// with them must be renamed.
+    /// Field names that earlier message columns already use. When a row is flattened into one object, fields of this
+    /// column with the same names must be renamed.
     package let taken: Set<String>
 
     package enum Role: Sendable {
@@ -50,8 +50,8 @@ package struct QueryColumn: Sendable, Equatable {
 package struct QueryRow: Sendable, Hashable {
     /// One value for each column.
     package let values: [QueryValue]
-    /// The message that the row comes from. It is only set with ``Query/Columns/messages``, and if there is exactly one
-    /// message.
+    /// The message that the row comes from. Set only with ``Query/Columns/messages``, and only for rows that come from
+    /// a single message.
     package let origin: Origin?
 
     /// The metadata of a message.

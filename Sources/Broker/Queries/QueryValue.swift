@@ -36,7 +36,7 @@ package enum QueryValue: Sendable, Hashable {
         }
     }
 
-    /// Converts a JSON value for SQL. SQL calculates with booleans as 1 and 0, and treats objects and arrays as text.
+    /// Converts a JSON value for SQL. SQL treats booleans as 1 and 0, and objects and arrays as text.
     package init(_ view: JSONView) {
         switch view.kind {
         case .null: self = .null

@@ -4,7 +4,7 @@ import Model
 package struct RunningQueries {
     private let settings: ShardSettings
     private var running: [QueryID: RunningQuery] = [:]
-    /// Only connections that have queries. Most have none.
+    /// Per-connection state. Only connections with queries have an entry, because most have none.
     private var clients: [ConnectionID: Client] = [:]
 
     /// A waiting query.

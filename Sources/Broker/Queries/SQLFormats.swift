@@ -1,7 +1,7 @@
 /// Checks the formats of `printf()` and `format()`.
 ///
-/// For `%.900000000c`, SQLite writes the character 900 million times, even if the text is already too long, and cannot
-/// be interrupted. So the format must be a literal that can be checked here, and must not contain such a precision.
+/// For `%.900000000c`, SQLite repeats a character 900 million times. It cannot be interrupted, and does not stop at its
+/// length limit. So a precision on `%c` is refused, and the format must be a literal that can be checked here.
 enum SQLFormats {
     private static let functions: Set<String> = ["PRINTF", "FORMAT"]
     /// The characters that can appear between `%` and the conversion letter.
@@ -13,7 +13,7 @@ enum SQLFormats {
             let call = tokens[index...].prefix(4).dropFirst()
             guard call.count == 3, call[index + 1].isSign("("), !call[index + 2].isSign(")") else { continue }
             let (format, next) = (call[index + 2], call[index + 3])
-            // A blob literal, x'…', starts at the quote, after its x.
+            // The token of a blob literal (x'…') also starts at a quote, so check for an x before it.
             let isText =
                 format.kind == .literal && sql[format.range.lowerBound] == UInt8(ascii: "'")
                 && sql[format.range.lowerBound - 1] | 0x20 != UInt8(ascii: "x")

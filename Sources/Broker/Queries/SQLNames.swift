@@ -75,7 +75,8 @@ extension SQLParser {
         return visible
     }
 
-    /// Whether each `SELECT`, or one that encloses it, has a source in its `FROM` that is not a topic.
+    /// For each `SELECT`, whether it can see a source other than a topic, such as a subquery. Sources of enclosing
+    /// `SELECT`s count too.
     private func scopesWithOthers() -> [Bool] {
         var found = scopes.map(\.hasOtherSources)
         for table in tables where commonNames.contains(table.table.name.uppercased()) {
@@ -105,8 +106,8 @@ extension SQLParser {
         return names
     }
 
-    /// Whether a name in `GROUP BY`, `HAVING` or `ORDER BY` is an alias of a result column, and is not used as a field
-    /// elsewhere in the same `SELECT`.
+    /// Whether a name in `GROUP BY`, `HAVING` or `ORDER BY` refers to a column alias. If the same `SELECT` also uses
+    /// the name as a field, it counts as a field.
     private func isAlias(_ mention: Mention, _ fields: Set<ScopedName>) -> Bool {
         guard mention.clause == .group || mention.clause == .order else { return false }
         let name = mention.parts[0].uppercased()

@@ -37,7 +37,7 @@ struct SQLParser {
         let needsQuotes: Bool
         /// Whether the name alone is a column of the result.
         var isColumn = false
-        /// Whether this is the second or a later name in the expansion of a `*`.
+        /// Whether a comma must precede the name, because it is not the first in the expansion of `_meta.*`.
         var followsOther = false
 
         var isShared: Bool { clause == .using }
@@ -205,7 +205,7 @@ struct SQLParser {
         var hasIndex = false
         while let token = token(), token.isInBrackets {
             guard let number = Int(token.name), number >= 0 else {
-                // If there is a space before the bracket, the second name is an alias of the column.
+                // After a space, `[name]` is a quoted column alias, not an index.
                 guard token.range.lowerBound == range.upperBound else { return hasIndex }
                 let name = "\(parts.joined(separator: "."))[\(token.name)]"
                 throw SQLError(sentence: "in \"\(name)\" the index must be a number, counted from 0")

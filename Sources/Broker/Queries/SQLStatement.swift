@@ -1,7 +1,7 @@
 /// A parsed `SELECT`: the topics that it reads, and the fields that it uses.
 ///
-/// SQLite must be told the columns of each table in advance. It would read `Position.Latitude` as a column of a table
-/// `Position`. So the names are resolved here, and ``text(adding:)`` puts dotted paths in quotes.
+/// SQLite must be told the columns of each table in advance, so this type resolves the names first. SQLite would also
+/// read the path `Position.Latitude` as a column of a table `Position`, so ``text(adding:)`` quotes dotted paths.
 package struct SQLStatement: Sendable {
     /// A table in a `FROM`.
     package struct Table: Sendable, Equatable {
@@ -46,13 +46,13 @@ package struct SQLStatement: Sendable {
     /// Columns that a `*` can contain and that can also be named explicitly.
     package static let facets: Set<String> = ["_key", "_value"]
 
-    /// The name that ``text(adding:)`` gives to the key or the message if it is selected explicitly in addition to `*`.
-    /// The name distinguishes the two columns in the result.
+    /// The internal column name for `_key` or `_value` when a query selects it next to `*`, as in `SELECT *, _key`. It
+    /// tells the explicit column apart from the one that `*` produces.
     package static func named(_ facet: String) -> String { "=" + facet }
 
     /// The maximum length of a statement in bytes.
     package static let limit = 65_536
-    /// The maximum number of tables in a statement, including repetitions; default 64, because SQLite cannot join more.
+    /// The maximum number of tables in a statement, including repetitions. SQLite cannot join more than 64.
     package static let tableLimit = 64
     /// The functions that can be used as tables, in upper case.
     private static let tableFunctions: Set<String> = ["JSON_EACH", "JSON_TREE"]

@@ -53,8 +53,8 @@ package struct ConnectionAddress: Hashable, Sendable {
         session = event.key.connection
     }
 
-    /// The part of the address that is announced. The session's id and the node's id are sent with every announcement
-    /// anyway.
+    /// The encoded loop and connection, for a presence announcement. The session id and node id are omitted, because
+    /// every announcement already has them.
     package var announcement: [UInt8] {
         var writer = ByteWriter(reservingCapacity: 8)
         writer.varint(UInt64(loop))

@@ -9,8 +9,8 @@ protocol Assignee {
     var isResting: Bool { get }
 }
 
-/// A pool of connections, called members, that share a queue group's messages or a topic's requests. They can be found
-/// by session or by lowest load.
+/// A pool of connections, called members, that share a queue group's messages or a topic's requests. The pool can look
+/// up a member by session, or pick the least loaded one.
 struct LoadBalancer<Member: Assignee> {
     private var members: [String: Member] = [:]
     private var near = Ranks()
@@ -42,7 +42,7 @@ struct LoadBalancer<Member: Assignee> {
         return member
     }
 
-    /// Sets the nodes whose members must not be chosen. If the nodes change, this checks every member.
+    /// Sets the nodes whose members must not be chosen. If the set changes, this takes time linear in the pool's size.
     mutating func avoid(_ nodes: Set<NodeID>) {
         guard nodes != avoided else { return }
         let changed = nodes.symmetricDifference(avoided)
@@ -79,8 +79,8 @@ struct LoadBalancer<Member: Assignee> {
 
     /// Chooses the least loaded member for which `accepts` returns true.
     ///
-    /// Members on this node are preferred. Among members with equal load, the one that has waited longest is chosen.
-    /// Returns nil if there is none, or if the first 100 members are not accepted.
+    /// Members on this node are preferred. Ties go to the member that has waited longest. The search tries at most 100
+    /// local and 100 remote members, and returns nil if none is accepted.
     ///
     /// - Parameter limit: members with this load or more are not considered.
     func choose(below limit: Int = .max, where accepts: (Member) -> Bool) -> ConnectionAddress? {

@@ -30,10 +30,10 @@ package enum PeerMessage: Sendable {
     /// Reports who is connected to an event loop.
     case users(UserList)
 
-    /// In which cases the peer message is returned to its sender if the destination node is unreachable.
+    /// When the message is returned to its sender because the destination node is unreachable.
     package var returnPolicy: ReturnPolicy {
         switch self {
-        // The receiver may already be processing a request that was sent, so it must not go to a second receiver.
+        // Once a request is sent, the responder may be processing it. So only unsent requests can be rerouted.
         case .request: .unsent
         case .work(let work): work.key.acknowledges ? .unconfirmed : .unsent
         case .reply, .failed, .unanswered, .withdrawn, .deliveryAcknowledged, .deliveryDeclined, .ackTimedOut, .trace,
@@ -248,7 +248,7 @@ extension ByteReader {
         guard let message = record.message, message.topic == topic, message.offset > 0 else {
             throw .invalid("peer message record")
         }
-        // The sequence number is 0, because the message has no position in this node's log. It is only delivered.
+        // The message is only delivered, not stored in this node's log, so it has no local sequence number.
         return GroupDelivery(
             id: DeliveryID(id), connection: connection, session: session, key: key, attempt: attempt,
             item: Sequenced(sequence: 0, record: record))

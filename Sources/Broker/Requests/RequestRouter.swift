@@ -1,23 +1,23 @@
 import Model
 
-/// Routes the requests that clients of one event loop send, and those that they answer.
+/// Routes requests and replies for the clients of one event loop, both requesters and responders.
 ///
-/// Each request goes to one of the topic's responders. The responders' nodes announce them to all other nodes.
+/// Each request goes to one of the topic's responders. Every node announces its responders to all other nodes.
 ///
 /// The requester's event loop chooses the responder, enforces the timeout and ends the request. So the client always
 /// gets a final reply, whatever happens to the responder.
 ///
-/// A responder answers with a number that is only valid on its own connection.
+/// A responder identifies the request by its `replyTo` number, which is valid only on that connection.
 package struct RequestRouter {
     private let settings: ShardSettings
     private let place: ShardLocation
     /// The pending requests of this loop's clients.
     private var requests: [UInt64: PendingRequest] = [:]
-    /// The total size of their payloads.
+    /// The total payload size of the pending requests, in bytes.
     private var requestBytes = 0
     /// The responders on all nodes, by topic.
     private var responders: [TopicName: LoadBalancer<Responder>] = [:]
-    /// Only connections that send or answer requests. Most do neither.
+    /// Per-connection state. Only requesters and responders have an entry, because most connections are neither.
     private var clients: [ConnectionID: Client] = [:]
     /// The number of responders that this loop has announced.
     package private(set) var announcedCount = 0
@@ -30,7 +30,7 @@ package struct RequestRouter {
         var asked: Set<UInt64> = []
         /// The requests that the client must still answer, keyed by the number that the client sees.
         var open = OpenItems<RequestID>()
-        /// The size of the replies that were sent to the client since its connection last drained.
+        /// The bytes of replies queued for the client since its connection became congested.
         var unreadBytes = 0
 
         var isEmpty: Bool { registrations.isEmpty && asked.isEmpty && open.isEmpty }
@@ -105,7 +105,7 @@ package struct RequestRouter {
         turn.emit(.peerMessage(.request(peerMessage), to: address.node, loop: address.loop))
     }
 
-    /// Handles one part of the answer to a request of this loop.
+    /// Handles one part of a responder's answer, and forwards it to the requester.
     package mutating func replied(
         _ id: RequestID, _ payload: [UInt8], isLast: Bool, from session: String, _ sessions: inout Sessions,
         _ turn: inout Turn
@@ -134,7 +134,7 @@ package struct RequestRouter {
             .requested(.finished(request.topic, replies: ended.replies)), request.connection, request.reference)
     }
 
-    /// Handles an error that the responder reported for a request of this loop.
+    /// Fails a request because its responder reported an error.
     package mutating func failed(
         _ id: RequestID, _ reason: String, from session: String, _ sessions: inout Sessions, _ turn: inout Turn
     ) {
@@ -272,8 +272,8 @@ package struct RequestRouter {
 
     // MARK: Answering
 
-    /// Why a connection may not become a responder for one more topic; nil if it may, or if it already responds to this
-    /// topic.
+    /// Checks the presence limits before a connection becomes a responder. Returns nil if there is room, or if the
+    /// connection already responds on this topic.
     ///
     /// - Parameter announced: the total number of presence entries, of any kind, that this loop has announced.
     package func registrationRefusal(_ name: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
@@ -369,8 +369,8 @@ package struct RequestRouter {
             return [.reply(id, payload: command.payload, isLast: command.isLast, from: session)]
         }
         let failed = PeerMessage.failed(id, failure, from: session)
-        // Nodes with an older version do not understand `failed`. They end the request when they get `unanswered`.
-        // Newer nodes have already ended it and ignore the second peer message.
+        // Also send `unanswered` to a peer, because older versions do not understand `failed`. Newer versions end the
+        // request on `failed` and ignore the second message.
         return id.origin.node == place.origin.node ? [failed] : [failed, .unanswered(id, .gone, from: session)]
     }
 

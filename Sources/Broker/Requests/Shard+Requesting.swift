@@ -8,7 +8,7 @@ extension Shard {
         let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
         do throws(Refusal) {
             guard let topic = find(command.topic, &turn) else {
-                // Every client may know that a system topic (`$…`) does not exist.
+                // The existence of system topics (`$…`) is not secret, so no permission is checked.
                 if command.topic.isSystem { throw .topicUnknown(command.topic) }
                 throw access.refusalOfMissing(command.topic, .write, for: principal)
             }
@@ -46,8 +46,7 @@ extension Shard {
         }
     }
 
-    /// Fails the requests that an unreachable node has not answered, if the node has been unreachable for
-    /// ``ShardSettings/cutOffLimit``.
+    /// Fails the requests pending on a node once it has been unreachable for ``ShardSettings/cutOffLimit``.
     mutating func endCutOffRequests(at node: NodeID, _ turn: inout Turn) {
         guard peers.unreachable.contains(node, for: settings.cutOffLimit, at: turn.now.monotonic) else { return }
         requests.cutOff(node, &sessions, &turn)

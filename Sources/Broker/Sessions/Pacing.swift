@@ -3,14 +3,14 @@ import Model
 /// Pauses reading from connections that send too many requests per second.
 package struct Pacing {
     private let settings: ShardSettings
-    /// Empty if there is no limit.
+    /// The rate limiter of each connection that has a limit.
     private var paces: [ConnectionID: RequestPace] = [:]
 
     package init(settings: ShardSettings) { self.settings = settings }
 
     /// Starts to count a connection's requests.
     ///
-    /// - Parameter rate: the limit per second if the settings have none; nil for no limit.
+    /// - Parameter rate: the fallback limit in requests per second, used if the settings have none; nil for no limit.
     package mutating func opened(_ connection: ConnectionID, rate: Int?, at now: MonotonicTime) {
         guard let rate = settings.requestsPerSecond ?? rate else { return }
         paces[connection] = RequestPace(perSecond: rate, burst: settings.requestBurst ?? rate, at: now)
@@ -37,8 +37,8 @@ package struct Pacing {
         return true
     }
 
-    /// Reads from the connection again when its pause is over. If requests that were already received exceed the limit
-    /// too, the pause is extended.
+    /// Resumes reading from a paused connection. Extends the pause instead if requests that were already read keep the
+    /// connection over its limit.
     package mutating func holdEnds(_ connection: ConnectionID, _ turn: inout Turn) {
         guard paces[connection] != nil else { return }
         if let later = paces[connection]!.release(at: turn.now.monotonic) {

@@ -6,8 +6,8 @@ import Model
 /// limit. The client's send buffers fill up, so the client slows down. Requests that were already read are still
 /// executed.
 ///
-/// Holds less than ``calm`` apart count as one *excess*. The client gets one error per excess, and is disconnected if
-/// an excess lasts too long.
+/// An *excess* is a series of holds that are less than ``calm`` apart. The client gets one error per excess, and is
+/// disconnected if an excess lasts too long.
 struct RequestPace {
     /// An excess ends when the connection was not held for this long.
     static let calm: Duration = .milliseconds(250)
@@ -28,8 +28,7 @@ struct RequestPace {
     /// The result of counting a request.
     enum Verdict: Equatable {
         case within
-        /// The node must not read from the connection until it has called ``RequestPace/release(at:)``, at `until` or
-        /// later.
+        /// Stop reading from the connection, and call ``RequestPace/release(at:)`` at `until` or later.
         case hold(until: MonotonicTime, beginsExcess: Bool)
     }
 
@@ -49,6 +48,6 @@ struct RequestPace {
         return nil
     }
 
-    /// Whether the connection is, or was a moment ago, over its limit.
+    /// Whether the connection is held now, or was held within the last ``calm``.
     func isExceeded(at now: MonotonicTime) -> Bool { isHeld || released.map { now - $0 < Self.calm } ?? false }
 }

@@ -19,7 +19,7 @@ package struct Session {
     var tasks: [TopicFilter: Set<SubscribeTask.ID>] = [:]
     /// The conditions of the session's filters. A branch's conditions count towards the limit of its root connection.
     var selectors = SelectorStore()
-    /// The connection to which a branch belongs; nil if this is not a branch.
+    /// For a branch (an additional session on a connection), the connection that it belongs to; otherwise nil.
     let root: ConnectionID?
     var feeds = SmallDictionary<TopicIndex, TopicFeed>()
     /// Whether the connection's outbound queue is over its limit.

@@ -40,8 +40,8 @@ extension Shard {
             refusals: tracing.refusals.newest(SessionSummary.refusalLimit, of: connection))
     }
 
-    /// The user of a connection, and the number of subscriptions of the connection and its branches; nil if it is
-    /// closed. Lists are sorted by these values, so they are available without the full summary.
+    /// A connection's user and its number of subscriptions, including those of its branches; nil if it is closed. This
+    /// lets callers sort connections without building a full summary for each.
     package func load(
         of connection: ConnectionID, branches: [ConnectionID]
     ) -> (user: String, subscriptions: Int)? {

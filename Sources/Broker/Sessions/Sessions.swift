@@ -71,7 +71,8 @@ package struct Sessions {
         if let session = index(of: connection) { self[session].completeDeferredReply() }
     }
 
-    /// The session whose limit this session's selectors count towards. All branches of a connection share one limit.
+    /// Returns the main session of a branch, or the session itself if it is not a branch. All branches share the main
+    /// session's limit on selectors.
     package func root(of session: SessionIndex) -> SessionIndex {
         self[session].root.flatMap { index(of: $0) } ?? session
     }
@@ -85,7 +86,7 @@ package struct Sessions {
         noteUser(of: session)
     }
 
-    /// The names of users who are connected, as many as fit in a ``UserList``, and their total count.
+    /// The names of the connected users, truncated to fit in a ``UserList``, and the full count.
     var users: (names: [String], count: Int) {
         var (names, size): ([String], Int) = ([], 0)
         for name in ofUsers.keys.prefix(UserList.limit) {

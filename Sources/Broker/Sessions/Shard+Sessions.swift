@@ -53,7 +53,7 @@ extension Shard {
 
     /// Closes the session of a connection. Pending requests get no reply.
     ///
-    /// - Parameter end: why the session ended. Operators see this when they search for its user. If nil, the end is not
+    /// - Parameter end: why the session ended. Operators see this when they look up the user. If nil, nothing is
     ///   recorded.
     package mutating func closed(
         _ connection: ConnectionID, because end: SessionEnd? = nil, into effects: inout [ShardEffect]
@@ -132,7 +132,7 @@ extension Shard {
             .close(sessions[sessionIndex].connection, code: 1008, reason: "\(refusal.code): \(refusal.sentence)"))
     }
 
-    /// Checks the current permissions of a session for everything that it follows, and for the topics that match its
+    /// Rechecks a session's permissions for its metrics, traces and subscriptions, including all topics that match its
     /// wildcards.
     mutating func checkAccess(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         checkFigures(sessionIndex, &turn)
@@ -146,9 +146,10 @@ extension Shard {
         return access.refusal(of: .read, on: state.name, readDefinition(of: state), for: session.principal)
     }
 
-    /// Returns the definition that decides who may read a topic. For a dead-letter topic, this is the current
-    /// definition of the topic that the messages come from. If that topic was deleted and created again, its old dead
-    /// letters keep their own definition.
+    /// Returns the topic definition whose permissions decide who may read a topic.
+    ///
+    /// A dead-letter topic uses the current permissions of its source topic. If the source was deleted or recreated,
+    /// the dead-letter topic uses its own.
     func readDefinition(of state: TopicState) -> TopicDefinition {
         guard let name = state.name.deadLetterSource,
             let source = topics[name]?.definition,
@@ -157,8 +158,7 @@ extension Shard {
         return source
     }
 
-    /// Returns the reason why the session may not consume from a topic. Consumers receive requests or messages of a
-    /// queue group, which other clients then do not receive.
+    /// Returns the reason why the session may not consume from a topic, that is, join a queue group or answer requests.
     func consumeRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
         guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic] else { return nil }
         return access.refusal(of: .consume, on: state.name, readDefinition(of: state), for: session.principal)
@@ -201,13 +201,14 @@ extension Shard {
         sessions[sessionIndex].isToldOfExpiry = false
         guard let expiry = sessions[sessionIndex].principal.expiry else { return turn.cancel(.token(connection)) }
         let warning = expiry - settings.expiryWarning
-        // A client may answer each warning with a token that also expires soon. An immediate warning would make a loop.
+        // A client may answer each warning with another short-lived token. Delay the next warning to avoid a tight
+        // loop.
         let pause: Duration = wasWarned ? min(settings.expiryWarning, expiry - turn.now.wall) / 2 : .zero
         turn.schedule(.token(connection), at: turn.now.monotonic + max(.zero, pause, warning - turn.now.wall))
     }
 
-    /// Called when a token is about to expire, and when it has expired. If the wall clock was set back in the meantime,
-    /// the token is valid for longer.
+    /// Warns the client that its token is about to expire, or closes the connection if it has expired. Checks the wall
+    /// clock again, because it may have been set back since the timer was scheduled.
     mutating func tokenIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
         guard let sessionIndex = sessions.index(of: connection), let expiry = sessions[sessionIndex].principal.expiry
         else { return }

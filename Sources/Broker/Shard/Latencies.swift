@@ -46,12 +46,13 @@ package struct Latencies: Equatable, Sendable {
     private var histograms = [LatencyHistogram](repeating: LatencyHistogram(), count: Latency.allCases.count)
     private var pending: [Pending] = []
 
-    /// The maximum size of `pending`. Above the limit, a message is counted with the latest entry of the same kind.
+    /// The maximum size of `pending`. When it is full, further messages reuse the start time of the latest entry of the
+    /// same kind.
     package static let pendingLimit = 1_024
 
     private struct Pending: Equatable {
         let latency: Latency
-        /// In nanoseconds. Deliveries use the wall clock, acknowledgements the monotonic clock.
+        /// The start time, in nanoseconds. Deliveries use the wall clock, and acknowledgements use the monotonic clock.
         let begin: Int64
         var count: UInt64
     }

@@ -22,7 +22,7 @@ package struct PendingAcknowledgements {
 
     package enum Content {
         case reply(Reply)
-        /// Not a reply, but an announcement that is confirmed when the record is durable. A subscription waits for it.
+        /// An announcement to confirm once the record is durable. A subscription is waiting for the confirmation.
         case announcement(InterestID)
     }
 
@@ -42,7 +42,7 @@ package struct PendingAcknowledgements {
 
     /// Defers a reply until its acknowledgement level is reached.
     ///
-    /// - Returns: the entry if the level has been reached already. In that case it is not queued.
+    /// - Returns: nil if the reply was queued, or the entry if the level is already reached and it can be sent now.
     package mutating func append(
         _ content: Content, _ level: Acknowledgement, of sequence: UInt64, _ connection: ConnectionID,
         _ reference: RequestReference, _ turn: inout Turn
@@ -87,15 +87,15 @@ package struct PendingAcknowledgements {
     private struct Level {
         private(set) var through: UInt64
         private var entries = Deque<Entry>()
-        /// No entry has an earlier deadline.
+        /// A lower bound on the deadlines of all entries.
         private(set) var earliest = MonotonicTime.distantFuture
 
         init(through: UInt64) { self.through = through }
 
         var isEmpty: Bool { entries.isEmpty }
 
-        /// Inserts a reply in the order of sequence numbers. The reply to a duplicate has the number of the original
-        /// message, so it can sort before replies that are already queued.
+        /// Inserts a reply in sequence number order. This is not always at the end, because a duplicate publish has the
+        /// sequence number of the original message.
         mutating func append(_ entry: Entry) {
             var index = entries.count
             while index > 0, entries[index - 1].sequence > entry.sequence { index -= 1 }

@@ -90,7 +90,7 @@ extension Shard {
                 selected.passes(sessions[sessionIndex].feeds[topic]!.selectors)
                 && !(item.isSnapshot && selected.message.isRowEnd)
         case .ended:
-            // A subscriber that starts with the current rows does not have this row, so it needs no delete event.
+            // The subscriber is still loading the snapshot and never received this row, so it needs no delete event.
             guard !item.isSnapshot else { break }
             item = Self.ending(item, selected.message)
             var end = SelectedMessage(item.record.message!)
@@ -144,8 +144,8 @@ extension Shard {
         sendCursorNotice(sessionIndex, topic, &turn)
     }
 
-    /// Handles offsets that are missing in the live stream. In a table, these are old row versions that were replaced
-    /// before they arrived here, so they are skipped and not reported as a gap.
+    /// Handles offsets that are missing in the live stream. A stream reports them as a gap. A table skips them
+    /// silently, because they are row versions that were replaced before they arrived here.
     private mutating func handleMissingOffsets(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
         guard liveJump(topic) == nil else { return reportLiveGap(gap, topic, &turn) }
         if topics[topic].list != nil { topics[topic].silent.advance(gap.partition, to: gap.to) }
@@ -188,7 +188,7 @@ extension Shard {
         topics[topic].definition.durability == .memory ? .overrun : .lost
     }
 
-    /// Sends the new cursor to the topic's list of live receivers after silent messages.
+    /// Sends a cursor notice to the topic's live list, so that its subscribers advance past silent messages.
     mutating func sendListCursor(_ topic: TopicIndex, _ turn: inout Turn) {
         guard !topics[topic].silent.offsets.isEmpty else { return }
         let silent = topics[topic].silent

@@ -1,7 +1,7 @@
 import Model
 
-// The status of the node and the cluster. A client requests it once, or follows it. Each loop collects the status once
-// per second and shares it among its followers.
+// Reports the status of the node and the cluster. A client can request it once or subscribe to it. Each loop collects
+// the status once per second for all of its subscribers.
 extension Shard {
     mutating func askForReport(
         _ command: Command, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn

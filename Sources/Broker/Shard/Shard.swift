@@ -10,8 +10,8 @@ import Model
 /// list of live receivers. If it has filters, the shard checks each message for it. If it has fallen behind, it reads
 /// from the log until it has caught up. In all three cases, it receives each message once.
 ///
-/// The properties that the owner reads after every input have mutating getters. For a normal getter, the compiler
-/// copies the whole shard out of its owner, which takes about 5,000 instructions.
+/// Some getters are `mutating` for speed, because the shard's owner calls them after every input. For a non-mutating
+/// getter, the compiler copies the whole shard, which takes about 5,000 instructions.
 package struct Shard {
     let settings: ShardSettings
     let place: ShardLocation
@@ -25,7 +25,7 @@ package struct Shard {
     var tasks = SubscribeTasks()
     /// Jobs that affect many topics.
     var topicWork: TopicWork
-    /// For each table, the publishes that are queued while rows are read before deletion.
+    /// For each table, the publishes that are blocked while a deletion looks up its row's last value.
     var removals: [TopicName: RowDeletionQueue] = [:]
     var queries: RunningQueries
     private var acknowledgements: PendingAcknowledgements
@@ -64,8 +64,7 @@ package struct Shard {
         case groupRecords
     }
 
-    /// Something to do at a certain time. A deadline with a connection is cancelled when the connection closes, if not
-    /// earlier.
+    /// A kind of timer. Timers that belong to a connection are cancelled when the connection closes.
     enum Deadline: Hashable {
         case acknowledgements
         case cursorNotice(ConnectionID, TopicIndex)
@@ -98,8 +97,8 @@ package struct Shard {
     ///   - place: the node and the event loop of the shard. The default suits a standalone shard.
     ///   - topics: the topics that exist at the start.
     ///   - heads: the last offsets of each topic at or before `deliveredThrough`.
-    ///   - deliveredThrough: the last local sequence number before the loop's mailbox begins. Everything up to it is on
-    ///     disk.
+    ///   - deliveredThrough: the local sequence number after which the loop's mailbox starts. All records up to this
+    ///     number are on disk.
     package init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
         place: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
@@ -126,7 +125,8 @@ package struct Shard {
         for definition in topics { self.topics.insert(definition, heads: heads[definition.name] ?? Cursor()) }
     }
 
-    /// Returns the reason why a principal may not perform an action on a name for which no topic exists.
+    /// Checks an action against the principal's roles and token only, as if the topic did not exist. Returns nil if the
+    /// action is allowed.
     package func refusal(of action: AccessAction, on name: TopicName, to principal: Principal) -> Refusal? {
         access.refusal(of: action, on: name, nil, for: principal)
     }
@@ -146,17 +146,18 @@ package struct Shard {
     /// How many connections are open.
     package var sessionCount: Int { sessions.count }
 
-    /// Returns the initial value of an event loop's counter. It is random, so that each loop uses different numbers.
+    /// Returns the initial value of the counter behind `replyTo` and `ackId` numbers. It is pseudorandom, so that each
+    /// event loop uses a different range.
     ///
-    /// Clients use these numbers to answer requests and to acknowledge messages. A client that has moved to another
-    /// node may still send an old number. That number must not match anything on the new node.
+    /// A client that has reconnected to another node may still send a number from its old connection. That number must
+    /// not match a request or message on the new node.
     private static func firstNumber(at place: ShardLocation) -> UInt64 {
         let origin = place.origin
         var chance = RandomSource(seed: origin.node.rawValue ^ origin.epoch.rawValue << 16 ^ UInt64(place.loop))
         return chance.next() >> 16
     }
 
-    /// Starts to process an input. An input without a time gets the time of the previous one.
+    /// Starts to process an input. If `now` is nil, the time of the previous input is used.
     mutating func beginTurn(at now: Now? = nil, taking effects: inout [ShardEffect]) -> Turn {
         if let now { time = now }
         var turn = Turn(at: time)
@@ -178,8 +179,8 @@ package struct Shard {
         for sessionIndex in sessions.indexes { checkAccess(sessionIndex, &turn) }
     }
 
-    /// Called when nodes have started, stopped or become unreachable. Each living node distributes its own messages to
-    /// the members of queue groups. Unreachable nodes receive no requests and no group messages from this node.
+    /// Called when nodes have started, stopped or become unreachable. Stops routing requests and group messages to
+    /// unreachable nodes, and schedules a reassignment of the queue groups' partitions.
     package mutating func peersChanged(_ living: LivingPeers, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }

@@ -15,7 +15,7 @@ package struct ShardCounters: Equatable, Sendable {
         case gaps
         /// Subscriptions that were refused because their connection has too many.
         case subscriptionsRefused
-        /// How often a connection was not read for a while because it exceeded its request rate.
+        /// How often reading from a connection was paused because it exceeded its request rate.
         case holds
         /// Connections that were closed because they kept exceeding their request rate.
         case excesses

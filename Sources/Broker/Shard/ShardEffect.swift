@@ -1,6 +1,6 @@
 import Model
 
-/// Identifies a connection of one shard. When the connection has closed, its index is reused, but not its generation.
+/// Identifies a connection of one shard. A later connection may reuse the index, but has a different generation.
 package struct ConnectionID: Hashable, Comparable, Sendable {
     package let index: UInt32
     package let generation: UInt32
@@ -41,7 +41,7 @@ package enum ShardEffect: Sendable {
     case fanOut(ListID, Sequenced)
     /// Reports a gap in the live stream to all receivers on a list.
     indirect case fanOutGap(ListID, TopicName, Gap)
-    /// Sends the new cursor to all receivers on a list after messages that are hidden from everyone.
+    /// Sends a cursor notice to all receivers on a list, so that they advance past silent messages.
     indirect case fanOutCursor(ListID, TopicName, Cursor)
     /// Verifies a token outside the event loop. The answer is `verified`.
     indirect case verify(ConnectionID, RequestReference, token: String)
@@ -66,8 +66,8 @@ package enum ShardEffect: Sendable {
     case announce([PresenceChange])
     /// Waits until every reachable member has processed all earlier announcements. The answer is `interestConfirmed`.
     case confirmAnnouncements(InterestID)
-    /// Sends a message to an event loop of any node, including this one. `receive` is called there. If the message
-    /// cannot be delivered, `lost` is called here.
+    /// Sends a message to an event loop of any node, including this one. The destination shard gets it through `route`.
+    /// If the message cannot be delivered, `lost` is called on this shard.
     indirect case peerMessage(PeerMessage, to: NodeID, loop: Int)
     /// Lists who is present in a topic. If there are more than `limit` members, only counts them. The answer is
     /// `presenceListed`.
@@ -78,8 +78,8 @@ package enum ShardEffect: Sendable {
     case release(ConnectionID)
     /// Records in `$audit` an action that the connection's user performed or was denied.
     indirect case record(AuditedAction, by: String, ConnectionID)
-    /// Sends a ping with this number after all queued output. The answer is `pingAnswered`, when the client answers.
-    /// Event streams have no pings.
+    /// Sends a ping with this number after all queued output. When the pong arrives, call `pingAnswered`. Server-sent
+    /// event streams have no pings.
     case ping(ConnectionID, UInt64)
     /// Measures how much output is queued for the client. The answer is `outputMeasured`.
     case measureOutput(ConnectionID)

@@ -9,17 +9,19 @@ package struct ShardSettings: Sendable {
     /// The approximate maximum size of the filters of all subscriptions of a connection, in bytes; default 4 MiB. The
     /// filters are checked for every message.
     package var selectorBytesPerConnection = 4_194_304
-    /// The maximum number of `since` cursor entries that a connection's wildcard subscriptions can hold for topics that
-    /// this loop might not know yet; default 100,000. This is twice as many as fit into one message. The
-    /// entries of any other cursor count too, except for its first 128.
+    /// The maximum number of client-supplied `since` cursor entries kept per connection; default 100,000, or twice as
+    /// many as fit in one message.
+    ///
+    /// For a wildcard subscription, all entries count for topics that this loop might not know yet. For other cursors,
+    /// only the entries beyond the first 128 count.
     package var pendingCursorEntriesPerConnection = 100_000
     /// The maximum number of pending requests per connection; default 10,000.
     package var pendingRequestsPerConnection = 10_000
     /// The maximum number of concurrent reads of the log per connection, including history requests; default 4. Further
     /// reads are queued.
     package var catchUpsPerConnection = 4
-    /// How many topics a loop processes in one turn for wildcards and changed permissions; default 256, which takes
-    /// about a millisecond.
+    /// How many topics a loop processes per turn when it expands wildcards or rechecks permissions; default 256, which
+    /// takes about a millisecond.
     package var topicsPerTurn = 256
     /// The maximum number of messages in a page for a subscriber that is catching up; default 256.
     package var pageMessages = 256
@@ -54,8 +56,8 @@ package struct ShardSettings: Sendable {
     /// How long a subscription to a memory topic waits for the other nodes to confirm that they forward its messages;
     /// default 2 s.
     package var interestLimit: Duration = .seconds(2)
-    /// The maximum delay before a client is sent its new cursor when all messages are skipped for it; default 8 s.
-    /// Clients are promised 10 s.
+    /// The maximum delay of a cursor notice, which tells a client that messages were skipped; default 8 s. The protocol
+    /// promises at most 10 s.
     package var cursorNoticeDelay: Duration = .seconds(8)
     /// How far in advance a client is warned that its token will expire; default 30 s.
     package var expiryWarning: Duration = .seconds(30)
@@ -70,7 +72,8 @@ package struct ShardSettings: Sendable {
     package var presencesPerConnection = 1_000
     /// The maximum size of a presence member's `state`, in bytes of JSON; default 1 KiB.
     package var presenceStateBytes = 1_024
-    /// How long a user counts as typing after the last typing notification; default 8 s. Clients are promised 10 s.
+    /// How long a user counts as typing after the last typing notification; default 8 s. The protocol promises at most
+    /// 10 s.
     package var typingLimit: Duration = .seconds(8)
     /// The maximum number of topics in which the user of a connection can type at the same time; default 16.
     package var typingsPerConnection = 16
@@ -104,8 +107,8 @@ package struct ShardSettings: Sendable {
     package var groupAttempts = 5
     /// How long a group member is paused after it declines a message; default 200 ms.
     package var groupPause: Duration = .milliseconds(200)
-    /// How long the progress of a group can remain unrecorded; default 1 s. After a crash, unrecorded messages are
-    /// delivered again.
+    /// The maximum delay before a group's progress is written to `$groups`; default 1 s. After a crash, messages
+    /// acknowledged since the last write are redelivered.
     package var groupRecordDelay: Duration = .seconds(1)
     /// How long a group waits before it retries a failed read or write; default 1 s.
     package var groupRetry: Duration = .seconds(1)
@@ -122,20 +125,20 @@ package struct ShardSettings: Sendable {
     /// How long a group without members is remembered; default 14 days.
     package var groupMemory: Duration = .seconds(14 * 86_400)
     /// How long a group without members is remembered if it has never processed a message; default 1 h. Does not apply
-    /// to groups of the topic's owner.
+    /// to groups that the topic's owner created.
     package var unusedGroupMemory: Duration = .seconds(3_600)
-    /// The maximum number of acknowledging groups that a node knows; default 1,000. One user can have at most half of
-    /// them.
+    /// The limit on groups with acknowledgements in the cluster; default 1,000. A user who is not an admin can create
+    /// at most half of them.
     package var groups = 1_000
     /// The maximum number of undelivered acknowledgements that are kept for resending to other nodes; default 10,000.
     package var groupsUntold = 10_000
     /// The maximum number of acknowledging groups per topic; default 100. A user who may not manage the topic can have
     /// at most half of them.
     package var groupsPerTopic = 100
-    /// The permissions of topics that are created without any. By default, every user can read and publish, and the
-    /// owner can do everything.
+    /// The permission mask of a new topic if its creator specifies none. By default, every user can read and publish,
+    /// and the owner can do everything.
     package var defaultPermission = PermissionMask.standard
-    /// The retention of topics that are created without one; default unlimited.
+    /// The retention of a new topic if its creator specifies none; default unlimited.
     package var defaultRetention = Retention.unlimited
     /// The maximum number of requests per second on each connection; default nil, no limit. A connection above the
     /// limit is throttled.

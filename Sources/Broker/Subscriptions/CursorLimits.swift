@@ -1,10 +1,11 @@
 import Model
 
-// A client can make up the partitions in its cursors, and the node must keep them, because they might be real. So they
-// count towards ``ShardSettings/pendingCursorEntriesPerConnection``.
+// A client can put invented partitions in its cursors. The node must keep them, because it cannot tell them from real
+// partitions that it has not seen yet. To bound memory use, cursor entries count towards
+// ``ShardSettings/pendingCursorEntriesPerConnection``.
 
 extension Cursor {
-    /// The number of entries beyond the 128 that every cursor may have. Real cursors rarely have that many.
+    /// The number of entries beyond the first 128. Only these count towards the limit. Real cursors rarely have any.
     var excessEntryCount: Int { max(0, entryCount - 128) }
 }
 
@@ -32,7 +33,7 @@ extension Command.Since {
         }
     }
 
-    /// The same start without the cursors of other topics.
+    /// A copy that keeps only the cursor of `topic`.
     func narrowed(to topic: TopicName) -> Command.Since {
         let kept = cursors?[topic].map { [topic: $0] } ?? [:]
         switch self {

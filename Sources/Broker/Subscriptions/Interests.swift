@@ -1,7 +1,7 @@
 import Model
 
-/// The topics that other nodes forward to one event loop, and the subscriptions that are waiting for those nodes to
-/// confirm the forwarding.
+/// Tracks which memory topics an event loop has asked other nodes to forward. Also tracks the subscriptions that are
+/// waiting for those nodes to confirm.
 package struct Interests {
     private let limit: Duration
     private var interests: [TopicFilter: Interest] = [:]
@@ -56,8 +56,7 @@ package struct Interests {
     /// Makes a subscription wait for an announcement.
     package mutating func wait(_ task: SubscribeTask.ID, for id: InterestID) { announcements[id]?.waiting.append(task) }
 
-    /// Creates an announcement that only one subscription waits for. It is about a responder or a queue group, not
-    /// about a filter.
+    /// Creates an announcement for a single subscription to wait on. Used when a responder or group member joins.
     package mutating func announce(for task: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let id = InterestID(rawValue: turn.nextNumber())
         announcements[id] = Announcement(filter: nil, waiting: [task])

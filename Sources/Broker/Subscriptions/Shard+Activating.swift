@@ -38,13 +38,13 @@ extension Shard {
         }
     }
 
-    /// The log's answer about the start position of a subscription in a topic; nil if the subscription starts with new
-    /// messages.
+    /// The resolved start of a subscription in a topic, as a cursor and any gaps; nil if the subscription wants only
+    /// new messages.
     func page(of task: SubscribeTask, _ topic: TopicIndex) -> TopicPage? {
         let definition = topics[topic].definition
         guard let start = task.start(of: definition) else { return nil }
         if let page = task.resolvedPage(of: definition) { return page }
-        // The topic was created while the log searched for the start positions in the other topics.
+        // No start was resolved for this topic, because it was created after the lookups began.
         guard case .cursor(let cursor) = start, definition.kind == .stream else { return TopicPage() }
         return TopicPage(cursor: cursor)
     }
@@ -96,7 +96,7 @@ extension Shard {
         return .none
     }
 
-    /// The position of a session in a topic, just before the next message that it will receive.
+    /// A session's cursor in a topic. It points just before the next message that the session will receive.
     func currentCursor(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Cursor {
         guard let feed = sessions[sessionIndex].feeds[topic] else { return topics[topic].heads }
         switch feed.stage {
@@ -108,7 +108,8 @@ extension Shard {
         }
     }
 
-    /// Starts to read the log at the start position, or starts again if the session follows the topic already.
+    /// Makes a session read a topic from the log, beginning at the subscription's start. If the session already follows
+    /// the topic, it restarts from there.
     ///
     /// - Parameter isHeld: whether messages are held back until the reader is released.
     mutating func beginReading(
@@ -161,8 +162,8 @@ extension Shard {
 
     /// Makes a session follow a topic that matches one of its wildcards.
     ///
-    /// A new topic is read from its beginning, or from the position that the client named in `since`. If the session
-    /// has only just gained permission to read the topic, it starts with new messages.
+    /// A new topic is read from its beginning, or from the client's cursor in `since`. If the topic already existed and
+    /// the session has just gained read access, it gets only new messages.
     ///
     /// - Parameter isNew: whether the topic was created just now.
     mutating func joinByWildcard(
@@ -186,8 +187,8 @@ extension Shard {
         }
         if isNew, place != nil || !heads.offsets.isEmpty {
             var start = place ?? Cursor()
-            // The log does the same for a table that it knows. Rows that this node has not received yet will then be
-            // delivered.
+            // Clamp the cursor to this node's heads, as the log does for an existing table. Rows that this node has yet
+            // to receive are then delivered, not skipped.
             if topics[topic].definition.kind == .table { start.limit(to: heads) }
             let reading = TopicFeed.Reading(cursor: start, after: 0, isHeld: isHeld)
             startFeed(

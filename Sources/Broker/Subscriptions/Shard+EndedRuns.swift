@@ -1,18 +1,19 @@
 import Model
 
-// Each run (epoch) of a node is a separate partition, so cursors grow with every restart. To shorten them, one entry
-// can stand for all ended runs of a node up to a certain run. This is possible when no node will receive more messages
-// of these runs.
+// Each run (epoch) of a node is a separate partition, so cursors grow with every restart. To keep them short, one
+// summary entry can replace the entries of a node's ended runs. This is safe only when those runs are fully replicated,
+// so that no more of their messages can arrive.
 extension Shard {
     /// Returns a cursor in the form in which it is sent to the client. If the client has read all messages from a
     /// node's ended runs, the cursor gets a summary entry that covers those runs.
     ///
-    /// Clients that understand summary entries drop the covered entries, which is visible in the cursor that they
-    /// resume with. All other clients still need the covered entries, because they compare cursors entry by entry.
+    /// The covered entries are removed only if the client understands summaries. A client shows this by resuming with a
+    /// cursor that has a summary and none of the covered entries. Other clients still need those entries, because they
+    /// compare cursors entry by entry.
     func summary(of place: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
         var place = place
         let state = topics[topic]
-        // In a memory topic, different nodes may have received different messages.
+        // Memory topics get no summary, because different nodes may have received different messages.
         if state.definition.durability == .disk, topics.deliveredThrough >= peers.ended.through {
             complete(&place, state)
         }
@@ -35,8 +36,10 @@ extension Shard {
         }
     }
 
-    /// Whether this loop has delivered all messages of the runs that a cursor marks as completely read. A new node, or
-    /// one that was away, may still receive messages of these runs, which the client has already seen.
+    /// Whether this loop has delivered all messages of the runs that a cursor marks as completely read.
+    ///
+    /// If this node is new or was offline, such messages may still arrive. They must be filtered out, because the
+    /// client has already seen them.
     func holdsCompleteRuns(of cursor: Cursor) -> Bool {
         cursor.completePartitions.allSatisfy { partition in
             guard let last = peers.ended.level[partition.origin.node] else { return false }

@@ -1,7 +1,7 @@
 import Model
 
 extension Shard {
-    /// The log position of a session that reads the topic from the log; nil if it does not.
+    /// A session's catch-up state in a topic; nil if the session is not reading the topic from the log.
     func reader(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> TopicFeed.Reading? {
         sessions[ifOpen: sessionIndex]?.feeds[topic]?.reading
     }
@@ -64,9 +64,9 @@ extension Shard {
 
     /// Joins the live stream.
     ///
-    /// A session that wants every message joins the topic's list of receivers. For all other sessions, the shard checks
-    /// each message. The shard also checks each message if some messages are restricted, or if the client is ahead of
-    /// this loop.
+    /// If possible, the session joins the topic's list of receivers, which all get every message. Otherwise, the shard
+    /// checks each message for it. That is necessary if the session has filters, the topic has restricted messages, or
+    /// the client is ahead of this loop.
     mutating func goLive(
         _ sessionIndex: SessionIndex, _ topic: TopicIndex, seen: Cursor, after: UInt64, _ turn: inout Turn
     ) {

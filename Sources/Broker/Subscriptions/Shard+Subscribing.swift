@@ -1,15 +1,17 @@
 import Model
 
-// A subscription becomes live in up to three steps. First, for topics in memory, the other nodes confirm that they
-// forward the messages. Second, the log finds the start position if the client asked for earlier messages. Third, the
-// shard sends the reply and the gaps, and sets the client's first position, all in one turn.
+// A subscription becomes live in up to three steps:
+//
+// 1. For memory topics, the other nodes confirm that they forward the messages.
+// 2. If the client asked for earlier messages, the log finds the start cursor.
+// 3. The shard sends the reply, reports any gaps and starts delivery.
 
 extension Shard {
     mutating func subscribe(
         _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
-        // Created once for all filters, because there can be thousands.
+        // All topic filters of the command share one selector, because there can be thousands of them.
         let selector = Result { () throws(Refusal) -> Selector in
             command.group == nil ? try Selector(command.conditions, limit: settings.selectorBytes) : .nothing
         }
@@ -86,8 +88,8 @@ extension Shard {
         }
     }
 
-    /// Ends subscriptions, and stops following the topics that they name. The returned job checks the topics that
-    /// matched wildcards.
+    /// Ends subscriptions. Topics subscribed to by name are updated at once. Returns a job that updates the topics
+    /// matched by wildcards.
     mutating func unsubscribe(
         _ filters: [TopicFilter], _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Leaving {
@@ -198,7 +200,7 @@ extension Shard {
         return topics[name]?.definition.durability == .memory
     }
 
-    /// Continues a subscription that has no announcement to wait for.
+    /// Runs the next setup step of a subscription that is not waiting for a confirmation.
     private mutating func continueSubscribing(
         _ id: SubscribeTask.ID, _ turn: inout Turn
     ) {
@@ -234,8 +236,8 @@ extension Shard {
         return found
     }
 
-    /// Gets the last offsets of some topics, and delivers everything up to them. A new subscriber then receives
-    /// everything that comes after them.
+    /// Delivers all pending messages up to the latest offsets of the given topics. A subscriber that is added next
+    /// receives exactly the messages after those offsets.
     ///
     /// - Returns: the topics that exist and that the session may read, in the order of `names`.
     mutating func advanceToHeads(
@@ -268,11 +270,11 @@ extension Shard {
         tasks[id]!.interest = interests.confirmAnnouncements(for: id, &turn)
     }
 
-    /// Refuses a start position after the last offset of this node's own partition. The client would miss all messages
-    /// up to that position.
+    /// Refuses a cursor that points past the end of this node's current partition. Otherwise, the client would silently
+    /// skip new messages until the partition reaches that offset.
     ///
-    /// Other partitions are not checked. If another node is running, this node may not have received all of its
-    /// messages yet. If a run has ended, it gets no new messages that the client could miss.
+    /// Other partitions are not checked. For a live peer, the client may really be ahead of this node. An ended run
+    /// writes no new messages that the client could skip.
     private func refusal(of start: ReadStart?, _ topic: TopicIndex, own: Origin) -> Refusal? {
         guard case .cursor(let cursor) = start else { return nil }
         let state = topics[topic]

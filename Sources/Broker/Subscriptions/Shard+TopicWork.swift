@@ -4,8 +4,8 @@ import Model
 // the rest. The event loop serves its sockets in between. See ``TopicWork``.
 
 extension Shard {
-    /// Runs a session's job immediately, or queues it if the session has earlier jobs pending or this turn's topic
-    /// budget is spent.
+    /// Runs a session's job immediately if possible. The job is queued if the session has earlier jobs, or if this
+    /// turn's topic budget is spent.
     mutating func runOrEnqueue(
         _ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
@@ -121,7 +121,7 @@ extension Shard {
         removeTask(id, &turn)
         // The subscription is registered now, so that it also includes topics that are created before the reply.
         let before = register(task, sessionIndex, &turn)
-        // Registering checks every cursor. About 16 entries take as long as one topic.
+        // Charge the turn's budget for scanning the cursors. About 16 entries cost as much as one topic.
         topicWork.spend(min(task.entryCount / 16, topicWork.left))
         tasks.activations[task.connection] = WildcardActivation(task, presenceBefore: before)
         return .continueActivation
@@ -131,7 +131,7 @@ extension Shard {
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         let connection = sessions[sessionIndex].connection
-        // Copies only the task. If the whole activation were copied, each change of its topic list would copy the list.
+        // Copy only the task. Holding the whole activation would trigger copy-on-write when its topic list changes.
         guard let task = tasks.activations[connection]?.task else { return nil }
         if tasks.activations[connection]!.isGathering {
             let portion = topics.names.matching(
@@ -167,8 +167,8 @@ extension Shard {
         }
     }
 
-    /// Adds a topic that the session is about to follow to the wildcard subscription that is becoming live, if the
-    /// wildcard matches.
+    /// Called before a session starts to follow a topic. If a matching wildcard subscription is being activated, adds
+    /// the topic to it.
     ///
     /// - Returns: whether the topic's messages must be held back until the reply is sent.
     mutating func gather(_ topic: TopicIndex, _ name: TopicName, _ sessionIndex: SessionIndex) -> Bool {
@@ -186,7 +186,7 @@ extension Shard {
         startFeed(feed, sessionIndex, topic, &turn)
     }
 
-    /// Sends the reply to a wildcard subscription, with the current position in each of its topics.
+    /// Sends the reply to a wildcard subscription, with the current cursor of each matching topic.
     private mutating func reply(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
         let found = tasks.activations[connection]!.takeGathered()
@@ -219,8 +219,8 @@ extension Shard {
 
     // MARK: Unsubscribing
 
-    /// Stops following the topics that were matched only by wildcard subscriptions that have ended. Sends the reply
-    /// when all topics are checked.
+    /// Finishes an unsubscribe: stops following the topics that no remaining subscription matches. Sends the reply when
+    /// all topics are checked.
     private mutating func leave(
         _ leaving: TopicWork.Leaving, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {

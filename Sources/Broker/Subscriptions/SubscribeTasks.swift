@@ -59,8 +59,8 @@ package struct SubscribeTask {
         isSnapshot(topic) ? .beginning : start(of: topic.name)
     }
 
-    /// The start that the client asked for in a topic. If the client sent cursors but none for this topic, it has seen
-    /// none of the topic's messages.
+    /// The start that the client asked for in a topic. If the client sent cursors but none for this topic, the topic
+    /// starts at its beginning, or at the time given in `.recent`.
     func start(of topic: TopicName) -> ReadStart? {
         switch since {
         case nil: nil

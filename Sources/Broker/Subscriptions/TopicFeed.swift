@@ -22,7 +22,7 @@ struct TopicFeed {
         indirect case reading(Reading)
     }
 
-    /// A position in the log.
+    /// The state of a connection that is catching up from the log.
     struct Reading {
         var cursor: Cursor
         /// Messages up to this local sequence number were already read.
@@ -46,7 +46,7 @@ struct TopicFeed {
         if case .reading(let reading) = stage { reading } else { nil }
     }
 
-    /// Changes the position in the log. Does nothing if the connection follows the live stream.
+    /// Updates the catch-up state. Does nothing if the connection follows the live stream.
     mutating func edit(_ change: (inout Reading) -> Void) {
         guard case .reading(var reading) = stage else { return }
         // Removes the other reference to the cursor, so that it is changed without a copy.

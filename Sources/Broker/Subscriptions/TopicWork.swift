@@ -42,7 +42,7 @@ struct TopicWork {
     struct AccessCheck {
         /// The topics that the session followed when the check began, excluding those already checked.
         var followed: ArraySlice<TopicIndex>
-        /// Whether the session must also start to follow topics that match its wildcards and that it may read now.
+        /// Whether the check also looks for newly readable topics that match the session's wildcards, and follows them.
         var offersTopics = true
         /// The last topic that was checked for the wildcards.
         var last: TopicName?
@@ -91,9 +91,9 @@ struct TopicWork {
 
     /// Queues a check of what a session may read.
     ///
-    /// The check has two parts. Before its other jobs, the session stops following topics that it may no longer read,
-    /// so a client cannot delay the revocation by sending many requests. After its other jobs, the session follows
-    /// newly readable topics that match its wildcards.
+    /// The check is split into two jobs. The first drops topics that the session may no longer read. It goes to the
+    /// front of the queue, so that a client cannot delay a revocation by sending many requests. The second job goes to
+    /// the back, and follows newly readable topics that match the session's wildcards.
     mutating func appendAccessCheck(of followed: ArraySlice<TopicIndex>, by connection: ConnectionID) {
         if jobs[connection] == nil { turns.append(connection) }
         // The new check replaces one that is still waiting, so that checks do not accumulate.

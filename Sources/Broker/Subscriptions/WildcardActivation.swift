@@ -2,8 +2,9 @@ import Model
 
 /// A wildcard subscription that is becoming live, topic by topic.
 ///
-/// First, the topics are gathered. If the session does not follow a topic yet, it gets a position in the log, but no
-/// messages. Then the client receives the reply with these positions. Finally, the messages of each topic are released.
+/// First, the matching topics are gathered. The session gets a cursor in each topic that it does not follow yet, but
+/// the messages are held back. Then the client receives the reply with these cursors. Finally, the messages of each
+/// topic are released.
 struct WildcardActivation {
     let task: SubscribeTask
     /// The presence options of the subscription that this one replaces.

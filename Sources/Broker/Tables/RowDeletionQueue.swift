@@ -1,7 +1,7 @@
 import Model
 
-/// A queue of publishes to one table. The publish at the front deletes a row. The row must be read first, because
-/// subscribers are told its last value.
+/// The publishes to one table that are blocked by a row deletion. A deletion must first read the row, because the
+/// delete event includes the row's last value.
 ///
 /// Later publishes to the table wait too, so that they are sequenced in the order of their arrival.
 struct RowDeletionQueue {
@@ -20,7 +20,7 @@ struct RowDeletionQueue {
 
     /// The maximum number of queued publishes, and their maximum total payload size in bytes.
     private static let limit = (count: 1_024, bytes: 8 << 20)
-    /// Rows are read only for this many publishes at the front of the queue.
+    /// How many publishes at the front of the queue can have their rows read at the same time.
     private static let readLimit = 64
 
     private var items: [Item] = []
@@ -39,8 +39,8 @@ struct RowDeletionQueue {
         byteCount += draft.payload.count
     }
 
-    /// The rows that can be read now: no earlier publish in the queue changes them. Returns the publishes' queue
-    /// indexes and the rows' keys.
+    /// The deletions whose rows can be read now, as queue index and row key. A deletion must wait while an earlier
+    /// publish in the queue has the same key.
     var readable: [(place: Int, key: String)] {
         var keys: Set<String> = []
         return items.prefix(Self.readLimit).enumerated().compactMap { place, item in

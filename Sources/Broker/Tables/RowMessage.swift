@@ -25,7 +25,7 @@ struct RowMessage {
         }
         let isObject = view.kind == .object
         let id = isObject ? view["id"].flatMap(Self.identifier) : nil
-        // A row from a database can have columns with these names.
+        // Never unwrap a row from a database: "type", "id" and "attributes" may be ordinary column names.
         let isWrapped =
             !publish.isFromDatabase && isObject && id != nil && view["attributes"] != nil
             && view.members().allSatisfy {

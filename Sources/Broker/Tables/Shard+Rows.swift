@@ -9,7 +9,7 @@ enum RowVisibility {
 }
 
 extension Shard {
-    /// Converts a publish to a table into a row, with the permissions of the client for the row.
+    /// Converts a table publish into a row write. The draft carries the client's rights, which the sequencer checks.
     func draftRow(
         _ publish: Command.Publish, _ definition: TopicDefinition, _ principal: Principal
     ) throws(Refusal) -> (message: RowMessage, draft: RowDraft) {
@@ -21,8 +21,7 @@ extension Shard {
         return (message, draft)
     }
 
-    /// What a session sees of a message. Messages of a stream are always shown, except for reports about other users'
-    /// schedules.
+    /// What a session sees of a message. Only table rows and schedule reports can be hidden.
     func visibility(of item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex) -> RowVisibility {
         if message.topic.isSystem, message.topic.text == ScheduleReport.topic {
             return isReportReadable(message, publishedAt: item.record.time, sessionIndex) ? .shown : .hidden
@@ -43,7 +42,8 @@ extension Shard {
         // Compares bytes, because names that only look equal belong to different users.
         if !principal.isAnonymous, audience.owner?.utf8.elementsEqual(principal.user.utf8) == true { return true }
         return audience.topics.allSatisfy { name in
-            // A deleted topic may have been private, and a newer topic with its name may have another owner.
+            // The topic must be older than the report. Otherwise, the report is about a deleted topic with the same
+            // name, which may have been private.
             guard let definition = topics[name].map(readDefinition), definition.created < time else { return false }
             return access.refusal(of: .read, on: name, definition, for: principal) == nil
         }
@@ -59,8 +59,8 @@ extension Shard {
         return Sequenced(sequence: item.sequence, record: record.with(.message(end)))
     }
 
-    /// Removes a table's subscribers from the list that receives every message, because a row has restricted readers.
-    /// From now on, the shard checks each message for each subscriber.
+    /// Switches a table to per-subscriber checks, because one of its rows has restricted readers. Its subscribers leave
+    /// the list that receives every message.
     mutating func restrict(_ topic: TopicIndex, _ turn: inout Turn) {
         guard !topics[topic].isRestricted else { return }
         topics[topic].isRestricted = true

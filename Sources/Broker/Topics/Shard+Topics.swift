@@ -23,8 +23,8 @@ extension Shard {
         finishWrite(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
     }
 
-    /// Finds a topic that is about to be used. If it does not exist, creates it, provided that a rule allows this and
-    /// that the session has the permissions to create it and to use it.
+    /// Finds a topic, or creates it on first use. Creation needs a matching rule that allows it. The session must also
+    /// be permitted to create the topic and to perform `action`.
     ///
     /// - Throws: a refusal if the topic does not exist and was not created.
     mutating func findOrCreate(
@@ -42,8 +42,7 @@ extension Shard {
             settings: TopicSettings(
                 retention: rule.retention ?? settings.defaultRetention,
                 permission: rule.permission ?? settings.defaultPermission))
-        // The new topic's permissions may exclude its creator. The topic would then be useless to them, so it is not
-        // created.
+        // Do not create a topic whose permission mask would deny the action to its own creator.
         if let refusal = access.refusal(of: action, on: name, creation.preview, for: principal) { throw refusal }
         let result = ledger.createTopic(creation)
         // Another event loop may have created the topic first.
@@ -192,8 +191,8 @@ extension Shard {
         answer(reference, by: read, for: purpose, sessionIndex, &turn)
     }
 
-    /// Queues a read for a request. At most ``ShardSettings/catchUpsPerConnection`` reads of a connection run at once,
-    /// so that a client that sends many requests or reads slowly does not fill the memory with answers.
+    /// Queues a read for a request. At most ``ShardSettings/catchUpsPerConnection`` reads run at once per connection.
+    /// This bounds the memory used for replies if a client sends many requests or reads slowly.
     mutating func answer(
         _ reference: RequestReference, by read: TopicRead, for purpose: ReadPurpose, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
@@ -290,8 +289,7 @@ extension Shard {
             awaitDurability(
                 .stored, write.sequence, .reply(reply(write.definition)), connection, reference, &turn)
         }
-        // Deliver the mailbox even after a failure, which may have been caused by a record that this loop has not
-        // delivered yet.
+        // Deliver the mailbox even after a failure. The cause may be a topic change that this loop has not applied yet.
         deliver(ledger.drainMailbox(), &turn)
     }
 }

@@ -23,9 +23,11 @@ extension Shard {
         joinFollowersOfWildcards(topic, isNew: true, &turn)
     }
 
-    /// Applies new settings, or the definition of an earlier creation, which takes precedence. Sessions that may no
-    /// longer read the topic stop following it. Sessions that have gained read access start following it if they have a
-    /// matching wildcard.
+    /// Updates a topic's definition. This happens when its settings change, or when two nodes created the topic
+    /// concurrently and the other creation wins.
+    ///
+    /// Sessions that lose read access stop following the topic. Sessions that gain it start following the topic if they
+    /// have a matching wildcard.
     private mutating func change(
         to definition: TopicDefinition, _ turn: inout Turn
     ) {

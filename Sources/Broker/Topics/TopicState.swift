@@ -46,8 +46,8 @@ struct TopicState {
         isRestricted = definition.name.text == ScheduleReport.topic
     }
 
-    /// Whether this loop has delivered everything in `cursor`. Runs that the cursor only marks as completely read are
-    /// not compared.
+    /// Whether this loop has delivered every message up to `cursor`. Ignores runs that the cursor marks as completely
+    /// read.
     func covers(_ cursor: Cursor) -> Bool {
         cursor.offsets.allSatisfy { $0.value <= heads[$0.key] || cursor.isComplete($0.key) }
     }

@@ -1,8 +1,8 @@
 import Model
 
 extension TopicFilter {
-    /// Whether the filter could be a misspelling of a topic's name. A filter with a wildcard qualifies if it does not
-    /// match the topic even though the topic is under its literal prefix.
+    /// Whether the user probably meant this filter to match the topic. An exact filter qualifies if it looks like a
+    /// misspelling of the name. A wildcard filter qualifies if its literal prefix matches but the rest does not.
     func isNear(_ name: TopicName) -> Bool {
         guard exact == nil else { return TopicName.areNear(text, name.text) }
         return !matches(name) && (literalParent.map { name.text.hasPrefix($0.text + "/") } ?? false)
@@ -10,8 +10,7 @@ extension TopicFilter {
 }
 
 extension TopicName {
-    /// Whether one name could be a misspelling of the other: they differ only in case, or in a few letters at one
-    /// position.
+    /// Whether one name could be a misspelling of the other. Ignoring case, they differ in at most two adjacent bytes.
     static func areNear(_ one: String, _ other: String) -> Bool {
         guard one != other, abs(one.utf8.count - other.utf8.count) <= longestSlip else { return false }
         let (left, right) = (Array(one.lowercased().utf8), Array(other.lowercased().utf8))

@@ -4,7 +4,7 @@ import Model
 package struct OutputState: Equatable, Sendable {
     /// The bytes that the client's machine has not acknowledged, including those still queued on this node.
     package let waitingBytes: UInt64
-    /// When the client or, for an event stream, its machine was last heard from; nil if unknown.
+    /// When the client was last heard from; nil if unknown. For an event stream, this refers to the client's machine.
     package let heardAt: WallTime?
     /// Whether the client answers pings.
     package let answersPings: Bool
@@ -16,8 +16,8 @@ package struct OutputState: Equatable, Sendable {
 
 /// Checks, on behalf of traces, whether clients are reading the data written to their connections.
 ///
-/// A client that hangs still accepts bytes until the buffers of both machines are full. So the node sends a ping after
-/// a message. Clients read frames in order: the pong proves that the client has read the message.
+/// A successful write proves little: a hung client still accepts bytes until the socket buffers are full. So the node
+/// sends a ping after the message. Clients read frames in order, so the pong proves that the message was read.
 struct ReceiptChecks {
     /// The maximum number of events awaiting confirmation from clients. Further events are reported without a check.
     static let limit = 1_000
@@ -29,7 +29,7 @@ struct ReceiptChecks {
         let trace: TraceID
         var event: TraceEvent
         let begin: MonotonicTime
-        /// Whether the trace waits for this event before it is ready.
+        /// Whether this check must finish before the trace is reported as ready.
         var isAwaited = false
         /// Whether the client has already been reported as not reading.
         var isToldLate = false

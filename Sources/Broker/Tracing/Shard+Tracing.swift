@@ -195,7 +195,7 @@ extension Shard {
             guard let message = event.message, let topic = event.topic,
                 trace.note(message, topic, at: node, now.monotonic), isOnDisk(topic)
             else { return }
-            // Nothing is gained by waiting for these nodes.
+            // These nodes are known to be down or unreachable, so report the message as missing without waiting.
             for (id, member) in trace.members.sorted(by: { $0.key < $1.key }) where member.trouble != nil {
                 trace.excuse(id, from: message)
                 trace.append([missing(message, topic, at: member, now)])
@@ -204,8 +204,8 @@ extension Shard {
         }
     }
 
-    /// Handles what a node knows about the former users of another node. Returns whether the event should be
-    /// suppressed.
+    /// Handles an event that says who was connected to an unreachable node. Returns true if the event should be hidden
+    /// from the operator.
     private func noteFormerUsers(_ event: TraceEvent, of node: NodeID, _ trace: inout Trace) -> Bool {
         if event.kind == .closed {
             trace.formerNodes[node] = trace.formerNodes[node] == true || event.outcome == .unreachable
@@ -215,7 +215,8 @@ extension Shard {
         return trace.members[node]?.trouble == nil || !trace.describedNodes.insert(node).inserted
     }
 
-    /// Messages of a memory topic are sent only to nodes with subscribers.
+    /// Whether a topic is stored on disk. Only then must its messages reach every node: a memory topic is forwarded
+    /// only to nodes with subscribers.
     private func isOnDisk(_ topic: TopicName) -> Bool { topics[topic]?.definition.durability == .disk }
 
     private func missing(
@@ -263,7 +264,8 @@ extension Shard {
         tracing.traces[number] = trace
     }
 
-    /// Reports that the traced user is not connected, and where the user was connected before, as far as it is known.
+    /// Reports that the traced user is not connected. For each unreachable node, says whether the user was connected
+    /// there.
     private func absence(_ trace: Trace, at now: Now) -> TraceEvent {
         let subject = trace.command.subject
         var event = TraceEvent(.subscriber, at: now.wall, node: "", topic: subject.topic?.exact)

@@ -1,8 +1,8 @@
 import Model
 
-// When an operator on any node traces messages, each event loop reports whether its clients receive them. For each
-// message, it checks only a few subscribers. If there are thousands, most are only counted. A traced user is found by
-// name.
+// While a trace is active on any node, each event loop reports whether its clients receive the traced messages. To
+// limit the cost, it checks only a few subscribers per message and counts the rest. A traced user's sessions are looked
+// up by name, so they are found even among thousands of subscribers.
 
 extension Shard {
     /// How many subscribers of a message are reported individually.
@@ -92,7 +92,7 @@ extension Shard {
     private func closed(_ entry: EndedSessions.Entry, _ name: TopicName?) -> TraceEvent {
         let client = TraceEvent.Client(user: entry.user, session: "")
         let isSubscriber = name.map { name in entry.filters.contains { $0.matches(name) } } ?? true
-        // Only the first filters are remembered.
+        // The stored filter list may be truncated. If so, it cannot prove that the session was not subscribed.
         let isKnown = isSubscriber || entry.filters.count < SessionSummary.filterLimit
         let words =
             isSubscriber ? "" : "; it had subscribed to \(Self.words(for: entry.filters, of: entry.filters.count))"
@@ -191,8 +191,8 @@ extension Shard {
         return [event]
     }
 
-    /// Returns some of the sessions that follow a topic, and some that have a matching wildcard but do not follow it,
-    /// for example because they may not read it.
+    /// Returns a sample of a topic's subscribers. It includes sessions that have a matching wildcard but get no
+    /// messages, for example because they lack read permission.
     private func subscribers(of name: TopicName) -> [SessionIndex] {
         guard let topic = topics.index(of: name) else { return [] }
         var found = topics[topic].followers(upTo: Self.subscriberLimit)
@@ -265,8 +265,8 @@ extension Shard {
 
     // MARK: Receipts
 
-    /// Asks clients whether they have read what was sent to them, and measures the queued output of those that do not
-    /// answer.
+    /// Pings clients to check that they have read their messages. Measures the queued output of clients that do not
+    /// answer in time.
     mutating func receiptsAreDue(_ turn: inout Turn) {
         for connection in tracing.receipts.unpinged {
             let number = turn.nextNumber()
@@ -288,7 +288,7 @@ extension Shard {
         let time = turn.now.wall
         tell(passed, &turn) { check in
             guard check.event.kind == .delivery else { return check.event }
-            // A message that is still queued has not been written yet.
+            // The pong says nothing about a message that was still queued, because it had not been written yet.
             guard check.event.outcome == .sent else { return nil }
             var event = check.event
             (event.outcome, event.time) = (.received, time)
@@ -460,7 +460,7 @@ extension Shard {
         return (.filtered, "it gets only messages with \(Self.words(for: selectors))")
     }
 
-    /// Reports the messages that a slow session receives from the log, and those that are missing there.
+    /// Reports the messages and gaps that a session receives while it catches up from the log.
     mutating func trace(
         _ items: some Collection<Sequenced>, _ gaps: [Gap] = [], fromLogTo sessionIndex: SessionIndex,
         _ topic: TopicIndex,

@@ -19,7 +19,7 @@ extension ByteWriter {
         varint(UInt64(report.loops))
         varint(UInt64(report.events.count))
         for event in report.events { self.event(event) }
-        // Nodes of earlier builds can read a report without this part.
+        // This section is omitted when empty, so that older builds can still decode such reports.
         let waiting = report.events.enumerated().filter { $1.since != nil || $1.waitingBytes > 0 }
         guard !waiting.isEmpty else { return }
         varint(UInt64(waiting.count))

@@ -185,7 +185,8 @@ package struct TraceReport: Equatable, Sendable {
     package var leftOut: UInt64 = 0
     package let node: NodeID
     package let loop: Int
-    /// The number of event loops on the node, if this report answers an order with `explains`; otherwise 0.
+    /// In the report that completes this loop's answer to an `explains` order: the number of event loops on the node.
+    /// Otherwise 0.
     package var loops = 0
 
     package init(id: TraceID, events: [TraceEvent], leftOut: UInt64 = 0, node: NodeID, loop: Int, loops: Int = 0) {

@@ -103,7 +103,7 @@ struct Trace {
     var isReady = false
     /// Whether the user is connected to any node.
     var hasFoundUser = false
-    /// For nodes that cannot be reached: whether the user was connected to them. Missing if no node knows.
+    /// For each unreachable node, whether the traced user was connected to it. There is no entry if this is unknown.
     var formerNodes: [NodeID: Bool] = [:]
     /// The nodes whose former users were reported.
     var describedNodes: Set<NodeID> = []
@@ -125,7 +125,7 @@ struct Trace {
     /// Whether all loops of all nodes that were asked have answered.
     var isAnswered: Bool { answers.values.allSatisfy { $0.loops > 0 && $0.answered.count == $0.loops } }
 
-    /// A message that is being sent to the nodes.
+    /// A traced message, and the nodes that it has reached so far.
     struct Journey {
         let message: Stamp
         let topic: TopicName
@@ -198,8 +198,8 @@ struct Trace {
 
     /// The next events for the client; nil if the client is not ready or there are no events.
     ///
-    /// - Parameter isDue: whether to return an empty reply if there are no events and nothing was sent since the last
-    ///   such call.
+    /// - Parameter isDue: whether this is the periodic call. If nothing was sent since the previous periodic call, it
+    ///   returns an empty reply as a keepalive.
     mutating func next(isDue: Bool = false, at time: WallTime, node: String) -> Reply? {
         defer { if isDue { isSilent = true } }
         guard isRead, !waiting.isEmpty || leftOut > 0 || isOver || isDue && isSilent else { return nil }

@@ -5,7 +5,7 @@ package struct InterestAnnouncements {
     private var local = LocalInterest()
     /// Changes that every reachable member must still confirm, ordered by version.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
-    /// The newest version that each peer has used to forward messages, tracked across the peer's restarts.
+    /// The newest version of this node's interest that each peer has confirmed. It is kept when the peer restarts.
     private var forwarding: [NodeID: UInt64] = [:]
 
     /// The difference between an older version and the current one.
@@ -44,7 +44,7 @@ package struct InterestAnnouncements {
     /// Whether any change is still unconfirmed.
     package var hasUnconfirmed: Bool { !unconfirmed.isEmpty }
 
-    /// Notes that a peer now uses this version to forward messages.
+    /// Records that a peer has confirmed this version of the interest, and now forwards the matching messages.
     package mutating func confirmed(_ version: UInt64, by peer: NodeID) {
         forwarding[peer] = max(forwarding[peer] ?? 0, version)
     }
@@ -52,13 +52,13 @@ package struct InterestAnnouncements {
     /// Removes a peer that is no longer a member.
     package mutating func forget(_ peer: NodeID) { forwarding[peer] = nil }
 
-    /// Whether a peer has forwarded the topic's messages since the topic got its first subscriber. If so, a gap means
-    /// lost messages.
+    /// Whether a peer has already confirmed this node's current interest in the topic. If so, any messages missing from
+    /// that peer are a real gap.
     package func hasForwarded(_ topic: TopicName, by peer: NodeID) -> Bool {
         local.version(since: topic).map { $0 <= forwarding[peer] ?? 0 } ?? false
     }
 
-    /// Removes and returns the changes that every reachable member has confirmed up to `version`.
+    /// Removes and returns the changes up to `version`, which every reachable member has confirmed.
     package mutating func takeConfirmed(through version: UInt64) -> [(loop: Int, id: UInt64)] {
         let done = unconfirmed.prefix { $0.version <= version }
         unconfirmed.removeFirst(done.count)

@@ -36,7 +36,7 @@ struct LocalInterest {
         return (gained, lost)
     }
 
-    /// The version since which the interest has continuously covered the topic; nil if it does not cover the topic now.
+    /// The version that added the oldest filter that matches the topic; nil if no filter matches.
     func version(since topic: TopicName) -> UInt64? {
         since.matches(topic).map(\.value).min()
     }

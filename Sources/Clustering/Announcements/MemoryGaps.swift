@@ -98,8 +98,8 @@ package struct MemoryGaps {
     /// Allows the next fetch, because the answer to the last one is lost: the node's lane or process has changed.
     package mutating func restartFetch(from node: NodeID) { origins[node]?.requestedAt = nil }
 
-    /// Removes closed gaps, and abandons gaps that the node can no longer fill or has not filled in time. If the node
-    /// has not answered the last fetch, the next partition can be fetched.
+    /// Checks the gaps in a node's messages. Removes those that are filled. Abandons those that have timed out or that
+    /// the node can no longer fill. If the last fetch is unanswered for too long, moves on to the next partition.
     ///
     /// - Parameter run: the node's current origin; nil if the node is unreachable.
     /// - Returns: how many gaps were abandoned.

@@ -54,7 +54,7 @@ package struct PresenceAnnouncements {
     /// Whether an event loop is waiting for a confirmation.
     package var hasUnconfirmed: Bool { !unconfirmed.isEmpty }
 
-    /// Removes and returns the event loops whose version every reachable member has received.
+    /// Removes and returns the pending confirmations up to `version`, which every reachable member has received.
     package mutating func takeConfirmed(through version: UInt64) -> [(loop: Int, id: UInt64)] {
         let done = unconfirmed.prefix { $0.version <= version }
         unconfirmed.removeFirst(done.count)
@@ -85,7 +85,7 @@ package struct PresenceAnnouncements {
     /// Removes all clients of a peer, because the peer is dead or has restarted.
     package mutating func drop(_ peer: NodeID) -> [PresenceShift] {
         guard let gone = peers[peer]?.set.sorted else { return [] }
-        // Remove them one by one, so that each shift has the correct number of remaining entries.
+        // Remove the clients one by one, so that each reported change has the correct remaining count.
         let shifts = apply(gone.map { .remove($0.key) }, of: peer)
         peers[peer] = nil
         return shifts
@@ -133,8 +133,8 @@ package struct PresenceShift: Sendable {
 }
 
 extension PresenceChange {
-    /// Converts the change to a version of the lane format. A change that the version does not support becomes a no-op
-    /// removal, so that both sides count the same number of changes.
+    /// Adapts the change for a peer that uses this version of the lane format. An unsupported change becomes a removal
+    /// that has no effect. It cannot be omitted, because both nodes count changes to track the presence version.
     fileprivate func readable(in version: UInt8) -> PresenceChange {
         guard key.place.kind.needs > version else { return self }
         return .remove(PresenceKey(.typing, in: key.place.topic, connection: ""))

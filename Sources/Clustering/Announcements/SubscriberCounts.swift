@@ -15,8 +15,10 @@ package struct SubscriberCounts {
         version += 1
     }
 
-    /// Replaces a peer's counts. A count of 0 marks a continuation, which is merged into the existing counts instead.
-    /// At most ``LaneItem/maximumSubscribedTopics`` counts are kept.
+    /// Stores a peer's subscriber counts, replacing the previous ones.
+    ///
+    /// A long list arrives in parts. A part that contains a count of 0 continues the list, so it is merged instead. At
+    /// most ``LaneItem/maximumSubscribedTopics`` counts are kept.
     package mutating func merge(_ counts: [TopicName: UInt64], from peer: NodeID) {
         let counted = counts.filter { $0.value > 0 }
         let isContinued = counted.count < counts.count

@@ -31,7 +31,7 @@ package struct GossipPacket: Equatable, Sendable {
         case acknowledgement(UInt32)
         /// Tells a member that the target of its ping request has not answered yet.
         case nack(UInt32)
-        /// Asks the receiver to ping the target node's process with this boot.
+        /// Asks the receiver to ping `target` on the sender's behalf. `boot` identifies the target's process.
         case pingRequest(UInt32, target: NodeID, boot: Boot)
         /// Contains only member updates.
         case gossip

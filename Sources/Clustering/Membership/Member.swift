@@ -49,8 +49,8 @@ package struct Member: Hashable, Sendable {
 
 /// One process of a node, identified by its start time and its boot.
 ///
-/// Runs of a node are ordered by start time. So a restarted process, whose incarnation is 0 again, replaces everything
-/// that is known about the previous one. Ties are broken by boot.
+/// Runs of a node are ordered by start time. Ties are broken by boot. The record of a restarted process therefore
+/// replaces the old record, even though its incarnation starts again at 0.
 package struct Run: Hashable, Comparable, Sendable {
     /// When the process started, in milliseconds since 1970. Always later than the node's previous run.
     package let epochMilliseconds: UInt64

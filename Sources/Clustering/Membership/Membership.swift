@@ -217,13 +217,13 @@ package struct Membership: Sendable {
         guard !hasEnded else { return }
         answer(decoded, from: sender, at: now, into: &effects)
         if case .sync = decoded.body { return }
-        // Request the sender's record if it is still unknown. A member list starts with that record, so asking again in
-        // response to a list would not help.
+        // If the sender is still unknown, exchange member lists to get its record. This is skipped above for packets
+        // that are lists themselves, because every list starts with the sender's record.
         if view.others[node]?.run != decoded.sender.run { sendList(wantsReply: true, to: sender, into: &effects) }
     }
 
-    /// Decides whether the sender is the accepted process of its node. If not, refuses the sender or starts a
-    /// challenge.
+    /// Returns whether to process a packet further. If another process holds the sender's node id, refuses the sender
+    /// or starts a challenge. Also handles notices that this process was refused or removed.
     private mutating func accepts(
         _ packet: GossipPacket, from sender: ProcessAddress, at now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -351,7 +351,8 @@ package struct Membership: Sendable {
         }
     }
 
-    /// Refutes a false report about this node. Detects that another process owns this node's id.
+    /// Handles a report about this node, and refutes it if it is false. Ends membership if the report shows that a
+    /// newer process owns this node's id, or that this node was removed.
     private mutating func refute(_ claim: Member, into effects: inout [MembershipEffect]) {
         if claim.run > local.run { return yield(to: claim.run, into: &effects) }
         if claim.run < local.run { return view.resendLocal() }
@@ -364,7 +365,8 @@ package struct Membership: Sendable {
 
     // MARK: Conflicts
 
-    /// Starts to ping the incumbent, unless a challenge is already running.
+    /// Starts pinging the process that holds a node id (the incumbent), because a newcomer claims the same id. Does
+    /// nothing if a challenge is already running.
     private mutating func challenge(
         _ incumbent: Member, by newcomer: Run, at address: ProcessAddress, now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -429,7 +431,7 @@ package struct Membership: Sendable {
         sendChanges(at: now, into: &effects)
     }
 
-    /// Removes the nodes that an operator removed, according to the registry. Their own announcements no longer matter.
+    /// Marks the nodes that the registry lists as removed as `left`. Later gossip about them is ignored.
     package mutating func remove(_ nodes: Set<NodeID>, at now: MonotonicTime, into effects: inout [MembershipEffect]) {
         let news = nodes.subtracting(removed).sorted()
         removed.formUnion(news)

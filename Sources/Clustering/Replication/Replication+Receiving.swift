@@ -32,8 +32,9 @@ extension Replication {
 
     /// Processes the items of a frame in order.
     ///
-    /// - Returns: the last local sequence number of the frame's records (0 if it has none), and the last positions of
-    ///   the peer's own records that were refused because earlier records are missing.
+    /// - Returns: what must be synced before the frame is durable. `sequence` is the last local sequence number of the
+    ///   frame's records, or 0 if it has none. `early` holds, for each slot, the last position of the peer's own
+    ///   records that were refused as out of order.
     @discardableResult
     private mutating func applyItems(
         _ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn

@@ -2,15 +2,15 @@ import Model
 
 // Requests for records that this node lacks and that no peer pushes.
 extension Replication {
-    /// A hash of the journals that no peer pushes to this node. If the hashes of two nodes differ, they exchange their
-    /// vectors.
+    /// A hash of the last synced positions in journals whose origin is not pushing to this node. If two nodes' hashes
+    /// differ, they exchange vectors to find out which records to pull.
     func digest(at now: MonotonicTime) -> UInt64 {
         let hashes = syncedRecords.vector.digest { !isPushed($0, at: now) }
         return hashes.reduce(0) { ($0 &* 31) &+ $1 }
     }
 
-    /// Whether an origin pushes its records itself: it is this process, or the current process of a peer that was heard
-    /// from recently.
+    /// Whether an origin's records arrive without being pulled. This is true for this process, and for the current
+    /// process of any reachable peer that was heard from recently.
     private func isPushed(_ origin: Origin, at now: MonotonicTime) -> Bool {
         if origin == own { return true }
         guard let index = index(of: origin.node) else { return false }
@@ -73,11 +73,12 @@ extension Replication {
 
     private func restore(_ records: [Record], in turn: inout ReplicationTurn) {
         turn.effects.append(.repair(records))
-        // Merge topic and member records like those of a snapshot.
+        // The sequencer ignores positions that it has already seen. Clear the positions of system records, so that it
+        // merges them into the registry as it would a snapshot.
         let retold = records.filter { $0.slot == .system }.map {
             Record(origin: $0.origin, slot: .system, position: 0, time: $0.time, seen: 0, body: $0.body)
         }
-        // The sequencer needs the newest version of a row before the next write to it.
+        // Pass on recovered rows too, so that the next write to each row builds on its newest version.
         let rows = records.filter { $0.message?.key != nil }
         if !(retold + rows).isEmpty { _ = turn.ledger.admit(retold + rows) }
     }

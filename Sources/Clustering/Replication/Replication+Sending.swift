@@ -215,7 +215,8 @@ extension Replication {
         index(of: peer).flatMap { lanes[$0].boot == boot ? $0 : nil }
     }
 
-    /// The registry as records without positions.
+    /// Converts the registry to records, for a peer that needs system records that are no longer in the log. These
+    /// records have no journal positions.
     private static func snapshot(of registry: Registry) -> [LaneItem] {
         var items: [LaneItem] = []
         for (node, member) in registry.members.sorted(by: { $0.key < $1.key }) {

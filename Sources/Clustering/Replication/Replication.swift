@@ -197,8 +197,8 @@ package struct Replication {
         noteSilentLanes(in: &turn)
         let digest = digest(at: turn.now)
         updateEndedRuns(digest, registry, at: turn.now)
-        // Unsynced records may belong to an ended run. While the disk is stalled, send a digest that equals no other
-        // node's.
+        // While the disk is stalled, send a digest that cannot match. Unsynced records may belong to an ended run, so
+        // peers must not conclude that the run is final.
         let isStalled = syncedRecords.isStalled(for: settings.stallInterval, at: turn.now)
         for index in lanes.indices { advance(index, digest: isStalled ? ~digest : digest, in: &turn) }
         watchLanes(in: &turn)
@@ -240,7 +240,7 @@ package struct Replication {
         if hasNews, endedRuns.update(lastEndedRuns, through: syncedRecords.through) { peersVersion += 1 }
     }
 
-    /// The newest ended run of each node, considering only runs from which this node has synced records.
+    /// For each node, the newest ended run that has synced records on this node.
     private var lastEndedRuns: [NodeID: Epoch] {
         var runs: [NodeID: [Epoch]] = [:]
         for origin in syncedRecords.vector.origins { runs[origin.node, default: []].append(origin.epoch) }
@@ -348,8 +348,8 @@ package struct LaneStatus: Equatable, Sendable {
     package let isConnected: Bool
     /// The version of the lane format that both nodes use.
     package let version: UInt8
-    /// Whether the peer recently had the same digest: both nodes have synced the same records of journals that no peer
-    /// pushes.
+    /// Whether the peer's digest recently matched this node's. If so, neither node needs to pull records from the
+    /// other.
     package let holdsTheSame: Bool
     /// How far the peer is behind in syncing this node's own records, in local sequence numbers.
     package let lag: UInt64

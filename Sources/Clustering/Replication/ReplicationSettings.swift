@@ -26,29 +26,32 @@ package struct ReplicationSettings: Sendable {
     package var stallInterval: Duration = .seconds(1)
     /// How long a lane may be silent in one direction before event loops stop sending work to the peer.
     package var silenceLimit: Duration = .seconds(2)
-    /// How long one direction of a lane may be silent before the connection is replaced. Each new connection gets the
-    /// same timeout. TCP retries a connection attempt after 1 s, and then only after 2 more seconds. So with new
-    /// connections every 2 s, there is an attempt every second.
+    /// How long one direction of a lane may be silent before the connection is replaced. This is also the timeout of
+    /// each new connection.
+    ///
+    /// The default of 2 s results in one connection attempt per second. TCP retries after 1 s, and the connection is
+    /// replaced before TCP's next retry at 3 s.
     package var cycleInterval: Duration = .seconds(2)
     /// How long a living member can go without exchanging frames with this node before operators are warned.
     package var outageInterval: Duration = .seconds(5)
-    /// The minimum time between two vectors that are sent to a peer because digests differ.
+    /// The minimum interval at which this node sends its vector to a peer whose digest differs.
     package var vectorInterval: Duration = .seconds(1)
-    /// How long all members must report the same digest before no more records of ended runs are expected.
+    /// How long all members must report the same digest before ended runs are considered final.
     package var agreementInterval: Duration = .seconds(5)
     /// How long a pull can go without delivering records before another peer is asked.
     package var pullTimeout: Duration = .seconds(5)
     /// The maximum number of pulls that this node queues for one peer. Further ones are ignored, and the peer asks
     /// again.
     package var maximumWaitingPulls = 256
-    /// The maximum number of items queued for a lane's send window. When it is reached, this node pulls nothing more
-    /// over the lane. If the peer's interest then changes, this node drops the interest until the peer sends it again.
+    /// The maximum number of control items queued on a lane. At the limit, this node starts no pulls over the lane. It
+    /// also cannot confirm interest changes, so it drops the peer's interest, which the peer later resends.
     package var maximumControlItems = 1_024
     /// The maximum number of frames per direction that are received but not synced. When it is reached, this node sends
     /// no more frames and gives the peer no credit.
     package var maximumUnsyncedFrames = 65_536
-    /// How many frames may be in flight to a peer that has received none for ``stallInterval``. Further records wait,
-    /// and are sent in large frames later. Otherwise a long partition would end with thousands of small frames.
+    /// The maximum number of frames in flight to a peer that has acknowledged nothing for ``stallInterval``. Further
+    /// records are held back and later sent in large frames. This keeps thousands of small frames from piling up during
+    /// a long network partition.
     package var maximumStalledFrames = 256
     /// How many bytes of records may wait to be synced on this node before peers get no credit.
     package var unsyncedBytes = 64 * 1_024 * 1_024

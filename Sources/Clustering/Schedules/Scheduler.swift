@@ -17,7 +17,7 @@ package struct Scheduler {
     package static let makeUp: Duration = .seconds(30)
 
     private let own: NodeID
-    /// The time up to which each schedule of this node was checked.
+    /// For each schedule that this node fires, the time up to which its firings have been handled.
     private var considered: [String: WallTime] = [:]
     /// Schedules whose firings are still running.
     private var running: Set<String> = []
@@ -50,7 +50,8 @@ package struct Scheduler {
         var next: [String: WallTime] = [:]
         for schedule in schedules where Self.order(of: schedule.id, living).first == own {
             let earliest = now - Self.makeUp
-            // If the clock was far ahead, the stored time is in the future. Ignore it, so that no firing is skipped.
+            // If the clock was set back a long way, the stored time is in the future. Ignore it, or the schedule would
+            // not fire until then.
             let last = considered[schedule.id].flatMap { $0 > now + Self.makeUp ? nil : $0 } ?? earliest
             guard !running.contains(schedule.id) else {
                 next[schedule.id] = schedule.action.isMadeUpFor ? last : max(now, last)

@@ -2,9 +2,9 @@ import Broker
 
 /// A test endpoint for conformance suites that echoes every message.
 ///
-/// Every message follows the same path as a normal request: it goes to the shard as a `ping`, with the message as the
-/// request's id. The reply carries that id, and the conversation sends the id back to the client. Text is answered with
-/// text, and binary with binary, in order.
+/// Each message takes the same path as a normal request. It goes to the shard as a `ping` whose request id holds the
+/// whole message. The reply returns that id, which the conversation sends to the client. Echoes keep their order and
+/// their type (text or binary).
 package final class EchoConversation: TranslatingDialect {
     /// The size limit of a message: 16 MiB, the largest that Autobahn's fuzzing client sends.
     package static let messageLimit = 16 << 20

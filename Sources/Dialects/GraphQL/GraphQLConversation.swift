@@ -190,7 +190,7 @@ package final class GraphQLConversation: Dialect {
             return acknowledge()
         default: break
         }
-        // The client has completed the operation in the meantime.
+        // Ignore the reply if the client has already ended the operation with `complete`.
         guard let number = reference.batch, let id = numbers[number] else { return [] }
         if reference.method == "ask" {
             guard let index = reference.id.flatMap({ Int(String(decoding: $0, as: UTF8.self)) }),

@@ -24,7 +24,7 @@ package final class LensesConversation: TranslatingDialect {
     package let encoding = EventEncoding.none
     private var hasQuery = false
     private var answer: LensesAnswer?
-    /// The last topic of the page if `SHOW TABLES` has more pages.
+    /// The topic after which the next page of `SHOW TABLES` starts; `nil` if there are no more pages.
     private var lastTable: TopicName?
     private var tableCount: Int64 = 0
 

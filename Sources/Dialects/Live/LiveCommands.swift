@@ -140,7 +140,7 @@ package enum LiveCommands {
 
     private static func create(_ attributes: LiveAttributes) throws(Refusal) -> Command {
         let texts = try attributes.topicTexts()
-        // Joins the names again, so that "a,b" is refused as an invalid name. One message creates one topic.
+        // This method creates only one topic. Rejoin a list such as "a,b", so that it is refused as an invalid name.
         var create = Command.CreateTopic(name: try LiveAttributes.topic(texts.joined(separator: ",")))
         switch try attributes.string("kind") {
         case nil, "stream": create.kind = .stream

@@ -36,7 +36,7 @@ package final class LiveConversation: TranslatingDialect {
         }
     }
 
-    // Stores only this part of the context to save memory: even an idle connection has a conversation.
+    // The only part of the context that is kept. This saves memory, because every idle connection has a conversation.
     private let node: ConversationContext.Node
     private let variant: Variant
     private var batches = LiveBatches()
@@ -109,7 +109,7 @@ package final class LiveConversation: TranslatingDialect {
 }
 
 extension Command {
-    /// This command, changed to request an acknowledgement if it is a publish.
+    /// This command, with `ack: none` raised to `accepted` if it is a publish.
     fileprivate var acknowledged: Command {
         guard case .publish(var publish) = self, publish.acknowledgement == .none else { return self }
         publish.acknowledgement = .accepted

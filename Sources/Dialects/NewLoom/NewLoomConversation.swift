@@ -156,7 +156,7 @@ package final class NewLoomConversation: TranslatingDialect {
             messages[number] = nil
             return error
         }
-        // A missing message means that the topic could not be created. The client has already received that error.
+        // If the publish is no longer in `messages`, creating its topic failed. The client already has that error.
         guard let publish = messages.removeValue(forKey: number) else { return [] }
         guard case .topicUnknown(let topic) = refusal, reference.method == "message" else { return error }
         messages[number] = publish

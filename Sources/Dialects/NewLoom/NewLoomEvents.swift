@@ -93,8 +93,8 @@ enum NewLoomEvents {
         }
     }
 
-    /// Returns the id of a chat or stream as the publisher wrote it. If the payload has no matching id, takes the id
-    /// from the topic name: as a number if possible, otherwise as a string.
+    /// Returns the id of a chat or stream as JSON. Uses the id in the payload if it matches the topic. Otherwise takes
+    /// the id from the topic name, as a number if possible.
     static func id(of topic: TopicName, _ endpoint: NewLoomConversation.Endpoint, in payload: JSONView?) -> [UInt8] {
         let level = String(topic.text.dropFirst(endpoint.level.utf8.count + 1))
         let number = Int64(level).flatMap { "\($0)" == level ? level : nil }

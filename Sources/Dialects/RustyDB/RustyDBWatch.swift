@@ -54,10 +54,11 @@ package final class RustyDBWatchConversation: Dialect {
     package func initialRequests() -> [Request] {
         do throws(Refusal) {
             let (topic, start) = (try collection.get(), try start.get())
-            // This request fails if the topic is a stream, which has no rows.
+            // Read one row to check that the topic is a table. The request fails for a stream.
             var rows = Command.History(topic: topic, since: .beginning, limit: 1)
             rows.rowsOnly = true
-            // Adding a condition makes the broker deliver each message to this connection individually.
+            // With a condition, the broker delivers messages as notices instead of shared frames. The conversation can
+            // then add its resume token to each event.
             let events = [RowEvent.create, .update, .delete].map(\.rawValue)
             return [
                 request("watch-table", .history(rows)),

@@ -8,16 +8,16 @@ import Model
 /// Each event is a JSON message in the same format as at `/live`, such as `{"type":"event",…}` or `{"type":"gap",…}`,
 /// so clients can use the same code for both. There are no `event:` lines, so all messages reach `onmessage`.
 ///
-/// The `id:` lines contain the stream's position in each of its topics, so a client can resume on any node with
-/// `Last-Event-ID`. See ``EventStreamPositions`` for ids that would exceed 4 KiB. A new position without a message is
-/// sent as an `id:` line without data: browsers store it and raise no event.
+/// Each `id:` line holds the stream's cursors for all its topics, so a client can resume on any node with
+/// `Last-Event-ID`. See ``EventStreamPositions`` for ids that would exceed 4 KiB. If a cursor advances without a
+/// message, the stream sends an `id:` line without data. Browsers store that id and raise no event.
 ///
 /// `since` accepts such an id, `beginning`, `last:N` or an ISO 8601 time. `Last-Event-ID` has priority over `since`,
 /// because a browser that reconnects uses the original URL again.
 ///
-/// The response starts when the first subscription is active. So if no topic exists or is readable, the response has
-/// the same HTTP status as in the REST API. If only some topics fail, the others are subscribed, and each failure is
-/// reported by an `error` event with its `topic`. Line breaks in messages arrive as `\n`.
+/// The response starts when the first subscription is active. If all subscriptions fail, the client gets the same HTTP
+/// error as in the REST API. If only some fail, the stream opens and reports each failure as an `error` event with its
+/// `topic`. Line breaks in messages arrive as `\n`.
 package final class EventStreamConversation: StreamDialect {
     package static let contentType = "text/event-stream"
     /// The maximum number of topics and wildcards in a URL.

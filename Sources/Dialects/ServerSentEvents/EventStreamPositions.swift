@@ -116,7 +116,8 @@ struct EventStreamPositions {
         }
         isIncomplete = true
         remove(at: oldest)
-        // The other positions change only if the origins get new numbers.
+        // Positions refer to origins by index. If an origin is now unused, the indexes change and all positions must be
+        // encoded again.
         guard !origins.allSatisfy(isUsed) else { return }
         origins = []
         for index in positions.indices { write(index) }

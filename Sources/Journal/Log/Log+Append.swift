@@ -102,8 +102,8 @@ extension Log {
     ) {
         segments[number].add(record, sequence: sequence)
         vector.advance(record.origin, record.slot, to: record.position)
-        // This node had every system record up to `record.seen` when it accepted the record, even if some of those
-        // records are damaged now.
+        // This node accepted the record, so it had the origin's system records up to `record.seen`. Count them as
+        // received, even if some have been damaged since.
         if record.position > 0 { vector.advance(record.origin, .system, to: record.seen) }
         epochs.observe(record.origin, at: record.time)
         switch record.body {
@@ -136,7 +136,7 @@ extension Log {
         holeAfter: UInt64?
     ) {
         let key = TopicGeneration(name: message.topic, generation: message.generation)
-        // A deleted generation has no index, so only the first message of a generation needs a registry lookup.
+        // Deleting a generation removes its index. So check the registry for a deletion only if there is no index.
         let isNew = topics[key]?.append(
             message, of: record, sequence: sequence, segment: number, position: position, size: size,
             holeAfter: holeAfter)
@@ -154,7 +154,7 @@ extension Log {
         guard let message = sequenced.record.message else { return }
         let key = TopicGeneration(name: message.topic, generation: message.generation)
         guard let place = topics.index(forKey: key) else {
-            // A deleted generation has no index, so only the first message of a generation needs a registry lookup.
+            // Deleting a generation removes its index. So check the registry for a deletion only if there is no index.
             guard registry.ended(message.topic) < message.generation else { return }
             topics[key] = MessageIndex(deduplication: deduplication, ring: RecordRun())
             return keepInMemory(sequenced)
@@ -188,7 +188,8 @@ extension Log {
         for entry in dropped { markDead(entry) }
     }
 
-    /// Merges a purge record, which forgets the names of deleted topics, and drops the topic that the record deletes.
+    /// Applies a purge record to the registry. If the record marks a known topic as deleted, drops that topic's
+    /// indexes.
     mutating func merge(_ purge: PurgeRecord) {
         let name = registry.name(in: purge)
         registry.merge(purge)
@@ -199,7 +200,7 @@ extension Log {
     mutating func dropEnded(_ name: TopicName) {
         let ended = registry.ended(name)
         guard ended > 0 else { return }
-        // Older generations were dropped when they were deleted.
+        // Check only recent generations. The indexes of older ones were dropped by earlier deletions.
         for generation in (ended > 64 ? ended - 64 : 0)...ended {
             let key = TopicGeneration(name: name, generation: generation)
             guard let index = topics.removeValue(forKey: key) else { continue }

@@ -6,8 +6,8 @@ extension Log {
     /// After a clean ``close()`` the saved indexes are loaded. Otherwise every segment is read, an unfinished write at
     /// the end is truncated, damaged parts are skipped, and the indexes are rebuilt.
     ///
-    /// - Parameter now: limits ``Recovered/recent`` to messages within the duplicate window, counted back from the
-    ///   newest message that is not later than `now`. With nil, no message is left out because of its age.
+    /// - Parameter now: the current time, used to limit ``Recovered/recent`` to one duplicate window. The window is
+    ///   measured back from the newest message that is not dated in the future. Pass nil for no age limit.
     package static func open(
         _ storage: any Storage, settings: LogSettings = LogSettings(), at now: WallTime? = nil
     ) throws(LogError) -> (log: Log, recovered: Recovered) {
@@ -117,8 +117,8 @@ struct Recovery {
         }
     }
 
-    /// Finds the furthest durable location. It never decreases from batch to batch, so only the last segment that
-    /// contains a batch must be read.
+    /// Finds how far the log is known to be synced. Each batch header records this location, and it never decreases. So
+    /// it is enough to read the last segment that contains a batch.
     private mutating func findDurable(_ segments: [UInt64]) throws(LogError) {
         for firstSequence in segments.reversed() {
             let bytes = try contents(of: firstSequence)
@@ -141,8 +141,8 @@ struct Recovery {
 
     mutating func trimRecent() {
         if let now {
-            // If the node starts with a wrong clock, it must still recognize duplicates of the messages published just
-            // before the restart.
+            // Measure the window from the newest message instead of from `now`. Otherwise, a clock that is ahead would
+            // discard the ids of messages published just before the restart.
             let newest = recovered.recent.lazy.map(\.time.wall).filter { $0 <= now }.max() ?? now
             let oldest = (newest - log.settings.duplicateWindow).milliseconds
             recovered.recent.removeAll { $0.time.wall.milliseconds < oldest }
@@ -179,8 +179,8 @@ struct Recovery {
         log.appendedThrough = max(log.appendedThrough, readThrough)
         log.syncProgress.advance(to: log.segments.end, through: log.appendedThrough)
         log.cache = RecordCache(after: log.appendedThrough)
-        // If the end of the active segment is missing, appending there would leave a gap in the file: start a new
-        // segment.
+        // If the active segment's file has lost its end, start a new segment. Records appended to the short file would
+        // land at the wrong byte positions.
         if let active = log.segments.active, active.holes.last?.upperBound == active.size {
             let size = try storage { storage throws(StorageError) in
                 try storage.list().contains(active.name) ? try storage.size(of: active.name) : 0

@@ -3,7 +3,7 @@ import Model
 /// The state of one scan.
 private struct ScanProgress {
     var chunk: JournalChunk
-    /// The last position in each journal after the chunk's items, indexed by slot.
+    /// The journal position that the scan has reached in each slot.
     var positions: [UInt64]
     /// The segment in which the scan found new damage. The chunk stops before it.
     var suspect: UInt32?
@@ -96,8 +96,8 @@ extension Log {
         }
     }
 
-    /// Adds a record and the absent positions before it. Returns false if the chunk is full, or if missing records
-    /// before this record may still be repaired.
+    /// Adds a record to the chunk, preceded by any absent positions. Returns false if the scan must stop: the chunk is
+    /// full, the requested range has ended, or earlier records are awaiting repair.
     private func addRecord(
         _ sequenced: Sequenced, of scan: JournalRead, into progress: inout ScanProgress, left: inout Int
     ) -> Bool {

@@ -16,8 +16,8 @@ package struct Recovered: Sendable {
     package var rows: [TopicGeneration: [String: RowHead]] = [:]
     /// Damaged parts of the log that had been durable. Their records cannot be served.
     package var holes: [LogHole] = []
-    /// The part at the end of the log that was truncated: it starts at the first damaged batch that was not known to be
-    /// durable.
+    /// The unfinished write that was cut off the end of the log. It starts at the first damaged batch after the last
+    /// known sync.
     package var truncated: LogHole?
     /// Checkpoints and other small files that could not be read.
     package var damagedFiles: [String] = []

@@ -24,8 +24,8 @@ extension Recovery {
             isRewritten = true
         case .valid(let previous):
             markTruncated(before: previous)
-            // The header can be on disk although the end of the previous segment was not written before the power
-            // failure.
+            // After a power failure, this segment may exist even though the end of the previous segment never reached
+            // the disk. In that case, the log ends with the previous segment.
             guard
                 isDurable(firstSequence, SegmentFormat.headerSize - 1) || previous == .start
                     || previous == log.segments.end
@@ -78,7 +78,8 @@ extension Recovery {
         let number = log.segments.activeNumber
         let firstSequence = log.segments[number].firstSequence
         var walk = SegmentWalk(base: 0, start: SegmentFormat.headerSize)
-        // A batch after the durable location is used only if it is complete.
+        // Hold back each batch's records until the whole batch has been read. An unsynced batch is used only if it is
+        // complete.
         var batch: (header: SegmentFormat.BatchHeader, position: Int)?
         var pending: [(record: Record, sequence: UInt64, position: Int, size: Int)] = []
         let end = bytes.count

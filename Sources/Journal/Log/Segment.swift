@@ -10,7 +10,8 @@ package struct Segment: Sendable {
     package var size: Int
     /// The bytes of frames whose messages are still retained.
     package var liveBytes = 0
-    /// The bytes of system records. A checkpoint contains their effect.
+    /// The total size of the system records in bytes. They do not prevent the segment's deletion, because a checkpoint
+    /// preserves their effect.
     var systemBytes = 0
     var lastSequence: UInt64 = 0
     private(set) var recordCount = 0
@@ -58,7 +59,7 @@ package struct Segment: Sendable {
         return place
     }
 
-    /// The file position from which to read to find every record with this local sequence or a later one.
+    /// Where to start reading the file to find the records from this local sequence onward.
     func start(for sequence: UInt64) -> Int {
         var low = 0
         var high = marks.count

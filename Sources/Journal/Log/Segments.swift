@@ -34,7 +34,7 @@ package struct Segments: Sendable {
     package func contains(_ number: UInt32) -> Bool { index(of: number) != nil }
 
     private func index(of number: UInt32) -> Int? {
-        // Every append uses the active segment.
+        // Skip the dictionary lookup for the active segment, which every append uses.
         order.last == number ? order.count - 1 : indexes[number]
     }
 

@@ -20,7 +20,7 @@ struct ClockOffsets: Sendable {
 
     /// Converts an origin's time to this node's clock.
     ///
-    /// If an origin's clock is unknown, the smallest known offset is used.
+    /// If the origin has not reported its clock, the known offset closest to zero is used.
     func localTime(of time: HybridTime, from origin: Origin) -> HybridTime {
         if origin == own { return time }
         let offset = offsets[origin.node] ?? offsets.values.min { $0.magnitude < $1.magnitude } ?? 0

@@ -29,20 +29,19 @@ struct MessageIDCache {
     /// The number of cached ids.
     var count: Int { messages.count }
 
-    /// How far back ids are known at present. Shorter than the configured window if the cache is too small for it.
+    /// The effective duplicate window. It is shorter than configured if the cache was full and evicted ids early.
     func window(at now: HybridTime) -> Duration {
         guard let lastEviction, lastEviction < now else { return settings.window }
         return min(settings.window, .milliseconds(now.wall.milliseconds - lastEviction.wall.milliseconds))
     }
 
-    /// Finds the message with this key whose time is within the window of `time`.
+    /// Looks up a message by key. Returns nil unless its timestamp is within the duplicate window of `time`.
     func find(_ key: RepeatKey, near time: HybridTime) -> Receipt? {
         guard let known = messages[key], known.receipt.time.isWithin(settings.window, of: time) else { return nil }
         return known.receipt
     }
 
-    /// Finds the message with this key that arrived within the window before `now`, regardless of the message's
-    /// timestamp.
+    /// Looks up a message by key. Returns nil unless its arrival time is within the duplicate window of `now`.
     func find(_ key: RepeatKey, arrivedNear now: HybridTime) -> Receipt? {
         guard let known = messages[key], known.arrival.isWithin(settings.window, of: now) else { return nil }
         return known.receipt

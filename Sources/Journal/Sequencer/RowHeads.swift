@@ -17,7 +17,8 @@ struct RowHeads: Sendable {
     struct Change {
         let version: RowVersion
         let event: RowEvent
-        /// For a deletion: the row's last value, if the publisher has read exactly that version.
+        /// The value of the row being deleted. It is nil for other changes, and if the row has changed since the value
+        /// was read.
         var formerPayload: [UInt8]?
     }
 

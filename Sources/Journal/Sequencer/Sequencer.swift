@@ -51,8 +51,7 @@ package struct Sequencer: Sendable {
     /// The number of message ids that are remembered to recognize duplicates.
     package var recentCount: Int { recent.count }
 
-    /// How far back message ids are known at present. Shorter than configured if more ids arrive than the cache can
-    /// hold.
+    /// The effective duplicate window. It is shorter than configured if more ids arrive than the cache can hold.
     package var recentWindow: Duration { recent.window(at: clock.last) }
 
     /// The last offsets of a topic's current generation; empty for an unknown topic.
@@ -104,7 +103,8 @@ package struct Sequencer: Sendable {
             }
         }
         let offset = heads[place, default: Cursor()].advance(partition)
-        // The draft may spell the name with other code points, which would select another slot.
+        // Use the registry's spelling of the topic name. The draft may use an equivalent Unicode form, which would hash
+        // to a different slot.
         let message = Message(
             topic: topic.name, generation: topic.generation, offset: offset, event: event, key: draft.key,
             publisher: draft.publisher, source: draft.source, messageID: draft.messageID,
@@ -127,11 +127,11 @@ package struct Sequencer: Sendable {
     /// Finds the message that a draft duplicates.
     private func find(_ key: RepeatKey, _ draft: Draft, at time: HybridTime) -> Receipt? {
         if let known = recent.find(key, near: time) { return known }
-        // This node's clock, or the clock of the node that published the message, may be wrong.
+        // The timestamps may be far apart only because one node's clock is wrong. Try the arrival time instead.
         guard let known = recent.find(key, arrivedNear: time) else { return nil }
         if known.time > time {
-            // Do not write a copy of a message dated in the future: after a restart, this node's clock would continue
-            // from that time.
+            // The original is dated in the future. If the draft needs its own record, treat it as a new message. A copy
+            // would inherit the future time, and this node's clock would jump there after a restart.
             return draft.needsOwnRecord ? nil : known
         }
         let written = clockOffsets.localTime(of: known.time, from: known.partition.origin)
@@ -139,7 +139,7 @@ package struct Sequencer: Sendable {
     }
 
     /// The time for this node's own copy of a message. Nodes recognize two messages as copies only if their times are
-    /// close. If this node's clock is too far ahead, the copy gets the original's time plus one.
+    /// close. If this node's clock is too far ahead, the copy gets the original's time plus one tick.
     private func timeOfCopy(of known: Receipt, at time: HybridTime) -> HybridTime {
         recent.isNear(known.time, time) ? time : HybridTime(rawValue: known.time.rawValue.addingWithSaturation(1))
     }
@@ -270,7 +270,8 @@ package struct Sequencer: Sendable {
         if record.position == 0 { return admitWithoutPosition(record, at: wall, into: &batch) }
         let held = vector[record.origin, record.slot]
         guard record.position > held else {
-            // The log may have lost this record and received it again. The row's next version must be based on it.
+            // This may be a repaired record that was unreadable at startup. Merge it, so that the row's next version
+            // builds on it.
             _ = mergeRow(record)
             return .known
         }
@@ -289,8 +290,8 @@ package struct Sequencer: Sendable {
         return true
     }
 
-    /// Raises the head of a peer's partition in a memory topic, because older messages are no longer available. A
-    /// marker record in the batch tells the event loops and the log, so that they can report the gap.
+    /// Skips a peer's messages up to `offset` in a memory topic, because they are no longer available. Adds a marker
+    /// record to the batch, so that the event loops and the log can report the gap.
     package mutating func raiseHead(
         of name: TopicName, _ partition: Partition, to offset: UInt64, into batch: inout [Sequenced]
     ) {
@@ -353,8 +354,8 @@ package struct Sequencer: Sendable {
         case .message(let message):
             let visibility = register(message, of: record, at: wall)
             let row = mergeRow(record)
-            // Only the rank decides which version of a row is the newest. The message id does not matter, as in the
-            // log's index.
+            // A row is delivered if it is the newest version and has not expired. As in the log's index, rows are not
+            // deduplicated by message id.
             let isOver = message.expiry.map { $0 <= wall } ?? false
             batch.append(
                 Sequenced(
@@ -387,7 +388,8 @@ package struct Sequencer: Sendable {
         case shown
         /// It is expired, belongs to another generation, or is a duplicate of an earlier message.
         case hidden
-        /// It is a duplicate, but the copy that arrived first has a later time.
+        /// It is a duplicate with an earlier timestamp than the copy that arrived first. Subscribers skip it; queue
+        /// groups do not.
         case earlierCopy
     }
 
@@ -400,7 +402,7 @@ package struct Sequencer: Sendable {
         if let expiry = message.expiry, expiry <= wall { return .hidden }
         guard let key = RepeatKey(message) else { return .shown }
         if let known = recent.find(key, near: record.time), known.partition.generation >= message.generation {
-            // If the generations differ, the message of the later generation is the valid one.
+            // A copy from an older generation of the topic is always hidden, whatever its timestamp.
             let isEarlier = record.time < known.time && known.partition.generation == message.generation
             return isEarlier ? .earlierCopy : .hidden
         }
@@ -412,7 +414,8 @@ package struct Sequencer: Sendable {
         return .shown
     }
 
-    /// Adds the offsets of messages that arrived before the record that creates their topic.
+    /// Adds a new topic's last offsets to its transition. Messages from one peer can arrive before another peer's
+    /// record that creates the topic.
     private func withHeads(_ transition: TopicTransition) -> TopicTransition {
         guard let after = transition.after, after.generation != transition.before?.generation,
             let heads = heads[TopicGeneration(name: after.name, generation: after.generation)]

@@ -31,9 +31,11 @@ package struct SequencerStart: Sendable {
         }
     }
 
-    /// Estimated arrival times of the recent messages. They never decrease, so a wrong time in the future has no
-    /// effect. Messages from before this epoch are treated as having arrived at startup, because the node cannot judge
-    /// their age before its peers have reported their clocks.
+    /// Estimated arrival times of the recent messages.
+    ///
+    /// Messages from before this epoch count as arriving at startup, because their age is unknown until the peers
+    /// report their clocks. Each time is capped at that of the next message, which corrects timestamps that are wrongly
+    /// in the future.
     var arrivals: [HybridTime] {
         let began = HybridTime(milliseconds: UInt64(clamping: origin.epoch.start.milliseconds))
         var arrivals = recent.map { max($0.time, began) }

@@ -30,12 +30,12 @@ package struct Principal: Equatable, Sendable {
 
 /// Topic filters from a token. An action is allowed only on topics that match one of the filters for that action.
 ///
-/// A class, because few tokens have filters: principals without them stay small.
+/// This is a class so that ``Principal`` stays small. Few tokens have filters.
 package final class TopicNarrowing: Equatable, Sendable {
     package let read: [TopicFilter]
     package let write: [TopicFilter]
     package let manage: [TopicFilter]
-    /// More topics that the token may consume from as a group member, besides those in `read` and `write`.
+    /// Topics that the token may consume from without `write` access. They must also match `read`.
     package let consume: [TopicFilter]
 
     package init(

@@ -68,7 +68,7 @@ package struct ByteReader {
         return value
     }
 
-    /// Reads a topic generation. It is below the maximum, so that a next generation exists.
+    /// Reads a topic generation. Rejects `UInt32.max`, so that the next generation cannot overflow.
     package mutating func generation() throws(FormatError) -> UInt32 { UInt32(try count(upTo: Int(UInt32.max) - 1)) }
 
     /// Reads a varint that is a count or a length. Throws if it is above `limit`.

@@ -1,9 +1,9 @@
-/// A reader's position in a topic: the last offset that it has seen in each partition. A partition that is not listed
-/// has not been read.
+/// How far a reader has read in a topic: the last offset that it has seen in each partition. A partition that is not
+/// listed has not been read.
 ///
-/// Each run (epoch) of a node writes to its own partition. To keep cursors small after many restarts, one entry can
-/// cover several runs: it means that the reader has seen all messages of the named run and of all earlier runs of the
-/// same node. Such an entry is encoded with the offset ``completeOffset``.
+/// Each run (epoch) of a node writes to its own partition. To keep cursors small after many restarts, one summary entry
+/// can cover several runs. Such an entry has the offset ``completeOffset``. It means that the reader has seen all
+/// messages of that run and of the node's earlier runs.
 package struct Cursor: Equatable, Sendable {
     /// The last offset seen in each partition; never 0.
     package private(set) var offsets: [Partition: UInt64]
@@ -50,7 +50,7 @@ package struct Cursor: Equatable, Sendable {
         Self.raise(&offsets[partition, default: 0], to: offset)
     }
 
-    /// Moves the cursor back wherever it is ahead of another one. `other` must list every partition.
+    /// Lowers each offset to at most its value in `other`. Partitions that `other` does not list count as offset 0.
     package mutating func limit(to other: Cursor) {
         let partitions = completeRuns.isEmpty ? Set(offsets.keys) : Set(offsets.keys).union(other.offsets.keys)
         self = Cursor(Dictionary(uniqueKeysWithValues: partitions.map { ($0, min(self[$0], other[$0])) }))
@@ -101,11 +101,10 @@ extension Cursor {
         }
     }
 
-    /// Whether the cursor still lists partitions that a completely read run covers. Older clients send back both kinds
-    /// of entry.
+    /// Whether the cursor has entries that a summary entry already covers. Older clients send such cursors.
     package var isRedundant: Bool { !completeRuns.isEmpty && offsets.keys.contains { isComplete($0) } }
 
-    /// The same position without redundant entries.
+    /// An equivalent cursor without the entries that a summary entry covers.
     package var reduced: Cursor {
         guard isRedundant else { return self }
         var reduced = self

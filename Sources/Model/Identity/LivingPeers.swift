@@ -14,13 +14,13 @@ package struct LivingPeers: Equatable, Sendable {
     }
 }
 
-/// Ended runs whose records are the same on several nodes. No new records can be added to these runs.
+/// Tracks how far the records of ended runs have been replicated. An ended run writes no new records.
 package struct EndedRuns: Equatable, Sendable {
-    /// For each node, the epoch up to which all cluster members hold every record of its ended runs. No member will
-    /// receive more records from these runs.
+    /// For each node, the latest epoch through which its ended runs are fully replicated. Every cluster member has all
+    /// records of these runs.
     package var complete: [NodeID: Epoch]
-    /// For each node, the epoch up to which this node holds the same records of its ended runs as every reachable
-    /// member.
+    /// Like ``complete``, but ignores unreachable members. Through this epoch, this node has the same records as every
+    /// member that it can reach.
     package var level: [NodeID: Epoch]
     /// An event loop must have delivered everything up to this local sequence number before it may use these values.
     package var through: UInt64

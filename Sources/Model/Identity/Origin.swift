@@ -44,8 +44,8 @@ package struct Origin: Hashable, Comparable, Sendable, CustomStringConvertible {
     }
 }
 
-/// The shard of the replicated data that a topic belongs to: `hash(topic) mod 64`. The mapping never changes in a
-/// cluster. The `system` slot holds everything that is not a message.
+/// A hash bucket for replication: `hash(topic) mod 64`. A topic's slot never changes. The `system` slot holds all
+/// records that are not messages.
 package struct Slot: Hashable, Comparable, Sendable, CustomStringConvertible {
     /// 0 … 63 for topics, 64 for the system slot.
     package let index: UInt8

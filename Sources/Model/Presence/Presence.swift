@@ -52,7 +52,7 @@ package struct PresenceEntry: Equatable, Sendable {
     package let user: String
     package let since: WallTime
     /// For a topic member: the state that the client set, as one JSON value; empty for none. For a responder or a group
-    /// member: the node and event loop of its connection.
+    /// member: its encoded address, plus any group options.
     package let state: [UInt8]
 
     package init(user: String, since: WallTime, state: [UInt8] = []) {

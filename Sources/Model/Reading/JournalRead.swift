@@ -49,8 +49,8 @@ package struct JournalChunk: Sendable {
     package var needsSnapshot: Bool
     /// Whether the chunk stops before damaged records that may still be repaired.
     package var isHeldUp: Bool
-    /// Whether records are left out because later ones replaced them, for example an older version of a row. The peer
-    /// has the same state only after it has received the rest of the log.
+    /// Whether the chunk omits superseded records, such as old versions of a row. If so, the peer's state is incomplete
+    /// until it has received the rest of the log.
     package var leavesOut: Bool
 
     package init(

@@ -7,22 +7,23 @@ package struct TopicRead: Sendable {
     /// always returned.
     package let messageLimit: Int
     package let byteLimit: Int
-    /// Whether the reader is a queue group. A group receives only the copy of a message with the earliest time, even if
-    /// it has read another copy before.
+    /// Whether the reader is a queue group. If a message has duplicates, a group gets the copy with the earliest
+    /// timestamp. This holds even if the group has already read a later copy.
     package let isForGroup: Bool
     /// Whether the answer may wait a few seconds for damaged records to be repaired.
     package let waitsForRepairs: Bool
 
     /// What to read, and in which order.
     package enum Mode: Sendable {
-        /// All messages after `cursor` that this node sequenced after `after`, ordered by local sequence number. Waits
-        /// until this node has appended everything up to `through`.
+        /// Messages past both `cursor` and the local sequence number `after`, in local sequence order. Waits until this
+        /// node has appended everything up to `through`.
         case following(cursor: Cursor, after: UInt64, through: UInt64)
-        /// Messages ordered by (time, origin): the first ones after `since`, or the newest if `since` is nil. Only
-        /// messages before the time and origin in `before` are returned, so a client can page backwards even if that
-        /// message no longer exists.
+        /// Messages ordered by (time, origin). Starts after `since`, or returns the newest messages if `since` is nil.
+        ///
+        /// `before` is an exclusive upper bound for paging backwards. It works even if the message with that stamp no
+        /// longer exists.
         case history(since: ReadStart?, until: WallTime?, before: Stamp? = nil)
-        /// No messages. Returns the cursor for a start position, and the gaps since then.
+        /// Converts a ``ReadStart`` to a cursor, and lists the gaps after it. Returns no messages.
         case resolve(ReadStart, through: UInt64)
         /// The table row with this key: one message, or none if the row does not exist. Waits until this node has
         /// appended everything up to `through`.
@@ -92,12 +93,12 @@ package struct Gap: Equatable, Sendable {
 /// The result of a read.
 package struct TopicPage: Sendable {
     package var messages: [Sequenced]
-    /// Offsets that `following` or `resolve` should return but that are gone, in order.
+    /// For `following` and `resolve`: the ranges of offsets whose messages are gone, in order.
     package var gaps: [Gap]
     /// Partitions of the requested cursor whose epoch this node has forgotten.
     package var forgotten: [Partition]
-    /// For `following`, the reader's new position. For `resolve`, the cursor of the start position. For `history`, the
-    /// position after the last returned message.
+    /// For `following`, the reader's new cursor. For `resolve`, the cursor to start from. For `history`, the cursor
+    /// after the last returned message.
     package var cursor: Cursor
     /// For `following`: the local sequence number up to which messages were read.
     package var reached: UInt64

@@ -2,12 +2,12 @@
 package final class Record: Sendable {
     package let origin: Origin
     package let slot: Slot
-    /// 1, 2, 3 and so on for each origin and slot. 0 for a message of a memory topic and for a record from a snapshot.
+    /// The record's number in its journal, from 1. It is 0 for memory topic messages and for records from a snapshot.
     package let position: UInt64
     /// Strictly increasing for each origin.
     package let time: HybridTime
-    /// The last position in the origin's `system` journal when the record was written. Receivers need those records
-    /// first.
+    /// The last position in the origin's `system` journal when this record was written. A receiver must apply that
+    /// journal up to this position before it applies this record.
     package let seen: UInt64
     package let body: Body
 
@@ -40,7 +40,8 @@ package final class Record: Sendable {
         if case .message(let message) = body { message } else { nil }
     }
 
-    /// The size of a message's payload and of the deleted row's last value, in bytes; 0 for other records.
+    /// The size of a message's payload in bytes; 0 for other records. For a row deletion, includes the row's last
+    /// value.
     package var payloadCount: Int {
         guard case .message(let message) = body else { return 0 }
         return message.payload.count + (message.formerPayload?.count ?? 0)
@@ -66,7 +67,7 @@ package final class Record: Sendable {
 package final class Message: Sendable, Equatable {
     package let topic: TopicName
     package let generation: UInt32
-    /// 1, 2, 3 and so on for each topic, generation and origin.
+    /// The message's number in its partition, from 1.
     package let offset: UInt64
     /// The event name; `new-message` unless the publisher set another.
     package let event: String
@@ -83,8 +84,8 @@ package final class Message: Sendable, Equatable {
     package let payload: [UInt8]
     /// The row data if the message belongs to a table; nil otherwise.
     package let row: RowVersion?
-    /// For the deletion of a row: the row's last value, if it is known. It is sent to peers but never written to disk,
-    /// because a deletion is kept much longer than the deleted data may be retained.
+    /// For a row deletion: the row's last value, if known. It is sent to peers but never written to disk. Deletion
+    /// records are kept for a long time, and must not keep the deleted data with them.
     package let formerPayload: [UInt8]?
 
     package init(

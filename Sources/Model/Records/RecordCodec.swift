@@ -181,7 +181,8 @@ extension TopicSettings {
 }
 
 extension ByteReader {
-    /// Reads the revision of settings or of a row. It is limited so that a next revision always exists.
+    /// Reads the revision of topic settings or of a row. Rejects huge values, so that the next revision cannot
+    /// overflow.
     mutating func revision() throws(FormatError) -> UInt64 {
         let revision = try varint()
         guard revision < 1 << 62 else { throw .invalid("revision") }

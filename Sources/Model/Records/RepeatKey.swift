@@ -6,8 +6,10 @@ package struct RepeatKey: Hashable, Sendable {
     private let topic: TopicName
     private let publisher: String
     package let messageID: String
-    /// A hash of the content with this process's random key. It is nil for messages that nodes publish themselves, for
-    /// example for a schedule: their id is enough, and two nodes may produce different content.
+    /// A hash of the content, valid only within this process.
+    ///
+    /// It is nil for messages that nodes publish themselves, such as scheduled ones. These are matched by id alone,
+    /// because two nodes may produce different content for the same message.
     private let digest: Int?
 
     /// - Parameter event: nil for a table row, because the node sets the event of a row, not the publisher.

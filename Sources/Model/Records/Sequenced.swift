@@ -3,18 +3,20 @@
 /// This struct is copied into several queues for every message, so it must stay small. Fields that few records need are
 /// in a separate object.
 package struct Sequenced: Sendable {
-    /// 1, 2, 3 and so on for everything that this node has sequenced since it was created, including peers' records.
+    /// The local sequence number. This node numbers all records from 1, both its own and those of its peers.
     package let sequence: UInt64
     package let record: Record
     private let effect: Effect?
     /// Whether the message must not be delivered: it is a duplicate, has expired, belongs to a deleted topic, or is an
     /// old version of a row.
     package let isSilent: Bool
-    /// Whether the message is silent only because another copy of it with a later time arrived first. Queue groups use
-    /// the copy with the earliest time, so that all nodes agree on which node delivers it.
+    /// Whether this duplicate has an earlier timestamp than the copy that arrived first. Subscribers skip it; queue
+    /// groups do not.
+    ///
+    /// Groups use the earliest copy, so that all nodes agree on which node dispatches the message.
     package let isEarlierCopy: Bool
-    /// Whether this is only a marker: the memory topic's partition has reached this offset, and this node will never
-    /// receive the missing messages before it.
+    /// Whether this is a placeholder for lost messages of a memory topic. This node will never receive the missing
+    /// messages up to and including this offset.
     package let isLost: Bool
     /// Whether the record's sync can be delayed and batched, because no publisher is waiting for it.
     package let isSyncDeferred: Bool
@@ -34,8 +36,7 @@ package struct Sequenced: Sendable {
 
     /// - Parameters:
     /// - transition: how the record changed a topic's definition; nil if it did not.
-    /// - replacedReaders: who could read the row version that this record replaces on this node; nil if the record's
-    ///   own list of former readers applies.
+    /// - replacedReaders: the readers of this node's previous version of the row; if nil, `row.former` is used.
     package init(
         sequence: UInt64, record: Record, transition: TopicTransition? = nil, isSilent: Bool = false,
         isEarlierCopy: Bool = false, isLost: Bool = false, isSyncDeferred: Bool = false,
@@ -53,8 +54,7 @@ package struct Sequenced: Sendable {
     /// How the record changed a topic's definition; nil if it did not.
     package var transition: TopicTransition? { effect?.transition }
 
-    /// Who could read the row version that this record replaces on this node; nil if the record's own list of former
-    /// readers applies.
+    /// The readers of this node's previous version of the row; if nil, `row.former` is used.
     package var replacedReaders: FormerReaders? { effect?.replacedReaders }
 }
 
@@ -68,8 +68,8 @@ package struct Draft: Sendable {
     package let messageID: String?
     package let timeToLive: Duration?
     package let payload: [UInt8]
-    /// Whether the publisher waits for `replicated`. If the message is a duplicate of one from another origin, this
-    /// node cannot count the original's replicas, so it writes its own copy.
+    /// Whether this node writes a record even if another origin has already published the same message. This is needed
+    /// for `replicated`, because a node can count replicas only for its own records.
     package let needsOwnRecord: Bool
     /// Whether the publisher waits for `stored` or `replicated`.
     package let isAwaited: Bool

@@ -26,13 +26,13 @@ package struct TopicFingerprint: Hashable, Comparable, Sendable {
 
 /// A registry record about forgetting the names of deleted topics.
 package enum PurgeRecord: Hashable, Sendable {
-    /// All nodes forget the names of deleted topics, from now on and for earlier deletions.
+    /// Starts the purge: all nodes forget the names of deleted topics, both past and future.
     case begun
     /// A deleted topic whose name is forgotten, with its last deleted generation. Only snapshots contain this.
     case forgotten(TopicFingerprint, generation: UInt32)
 }
 
-/// The deleted topics of which the registry keeps only a fingerprint and the last generation: 16 bytes each.
+/// The deleted topics whose names were purged. Each takes 16 bytes: a fingerprint and the last generation.
 struct ForgottenNames: Equatable, Sendable {
     private struct Item: Equatable, Sendable {
         let high: UInt64
@@ -46,7 +46,8 @@ struct ForgottenNames: Equatable, Sendable {
     private var buckets: [[Item]] = Array(repeating: [], count: bucketCount)
     private static let bucketCount = 1_024
     private(set) var count = 0
-    /// The names that the registry still has, by fingerprint. Another node may already have forgotten one of them.
+    /// The names that the registry still has, by fingerprint. A peer that has already forgotten a name sends only its
+    /// fingerprint, which is looked up here.
     private var known: [TopicFingerprint: TopicName] = [:]
 
     /// The last deleted generation of a forgotten name; 0 if the name is not forgotten.
@@ -84,7 +85,7 @@ struct ForgottenNames: Equatable, Sendable {
         count += 1
     }
 
-    /// Adds a name that is in the registry, and removes its fingerprint from the forgotten ones.
+    /// Records that a name is in use. If it was forgotten, removes it from the forgotten names.
     mutating func learn(_ name: TopicName) {
         let fingerprint = TopicFingerprint(name)
         known[fingerprint] = name

@@ -161,8 +161,7 @@ extension Registry {
         return TopicEntry(name: name, ended: ended)
     }
 
-    /// Merges a record about forgotten names. Returns the topic's definition before and after it; nil if nothing
-    /// changed.
+    /// Merges a purge record. Returns the change to the affected topic's definition; nil if there is none.
     @discardableResult
     package mutating func merge(_ purge: PurgeRecord) -> TopicTransition? {
         beginPurge()
@@ -174,7 +173,7 @@ extension Registry {
         return transition(of: name) { $0.end(generation) }
     }
 
-    /// Whether the registry already contains what a record says.
+    /// Whether merging this purge record would change nothing.
     package func knows(_ purge: PurgeRecord) -> Bool {
         guard let forgotten else { return false }
         guard case .forgotten(let fingerprint, let generation) = purge else { return true }
@@ -187,7 +186,7 @@ extension Registry {
         return forgotten?.name(fingerprint)
     }
 
-    /// The records that make a new registry forget the same names. A snapshot sends them.
+    /// The purge records to include in a snapshot, so that its receiver forgets the same names.
     package var purges: [PurgeRecord] {
         guard let forgotten else { return [] }
         return [.begun] + forgotten.all.map { .forgotten($0.fingerprint, generation: $0.ended) }
@@ -216,7 +215,8 @@ package struct TopicTransition: Equatable, Sendable {
     package let name: TopicName
     package let before: TopicDefinition?
     package let after: TopicDefinition?
-    /// The last offsets of a new generation, if messages from other origins arrived before the topic's creation did.
+    /// The initial offsets of a newly created topic. Empty unless its messages reached this node before its creation
+    /// record did.
     package let heads: Cursor
 
     package init(name: TopicName, before: TopicDefinition?, after: TopicDefinition?, heads: Cursor = Cursor()) {

@@ -83,8 +83,8 @@ package struct TopicEntry: Equatable, Sendable {
         return changes
     }
 
-    /// The generation for the next creation of the topic. After the highest possible generation was deleted, a new
-    /// creation has no effect.
+    /// The generation to use when the topic is next created. It saturates at `UInt32.max`: once that generation is
+    /// deleted, the topic cannot be created again.
     package var nextGeneration: UInt32 { ended.addingWithSaturation(1) }
 
     /// The revision of the current settings; 0 if there are none.

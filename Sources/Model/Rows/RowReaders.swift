@@ -48,8 +48,8 @@ package enum FormerReaders: Equatable, Sendable {
         case .everybody: return .everybody
         case .some(let known):
             let all = known.union(readers)
-            // If the list gets too long, it keeps only the latest readers. Notifying everybody instead would reveal the
-            // row's key.
+            // If the list gets too long, keep only the latest readers. Falling back to `.everybody` would reveal the
+            // row's key to users who could never read it.
             let isShort =
                 all.users.count + all.groups.count <= RowReaders.limit && all.byteCount <= RowReaders.byteLimit
             return isShort ? .some(all) : .some(readers)

@@ -1,8 +1,9 @@
 /// The table data of a message. The message's key identifies the row and the payload is its value. The payload `null`
 /// deletes the row.
 package struct RowVersion: Equatable, Sendable {
-    /// One higher than the revision that this version replaces on its node, starting at 1. It is 0 for a copy of a
-    /// message that another origin has already published, so that the copy never replaces the original.
+    /// The row's previous revision on the publishing node, plus 1. A new row starts at 1.
+    ///
+    /// A duplicate of another origin's message has revision 0, so that it never replaces the original.
     package let revision: UInt64
     /// Who may read the row; nil for everybody who may read the table.
     package let readers: RowReaders?
@@ -18,9 +19,8 @@ package struct RowVersion: Equatable, Sendable {
 
 /// Orders the versions of a row. The version with the highest rank is the current one.
 ///
-/// The revision counts the writes to a row. So a write that was based on another one always wins, whatever the clocks
-/// say. If two writes were concurrent, the later one by (time, origin) wins. The result does not depend on the order of
-/// arrival, so all nodes agree.
+/// The higher revision wins. So a write always beats the version that it was based on, whatever the clocks say. For
+/// equal revisions, the later (time, origin) wins. The order of arrival does not matter, so all nodes agree.
 package struct RowRank: Comparable, Sendable {
     package let revision: UInt64
     package let stamp: Stamp
@@ -92,7 +92,7 @@ package struct RowDraft: Sendable {
     package let readers: Readers
     /// The rights to create, update and delete rows, from the table's permission mask.
     package let rights: PermissionMask.Rights
-    /// The publisher, who can only change rows that it may read; nil if it may read every row.
+    /// The publisher, who may change only rows that it can read. nil skips this check, as for admins.
     package let writer: Principal?
     /// For a deletion: the row's current value. Subscribers receive it with the deletion.
     package var former: FormerRow?

@@ -13,7 +13,7 @@ package struct CronExpression: Equatable, Sendable {
     private let days: UInt64
     private let months: UInt64
     private let weekdays: UInt64
-    /// Whether a day must match both day fields, because one of them is `*`.
+    /// Whether a day must match both day fields instead of either. True if one of them starts with `*`.
     private let needsBothDays: Bool
 
     /// The maximum length of an expression, in bytes.
@@ -47,7 +47,7 @@ package struct CronExpression: Equatable, Sendable {
         let minute = time.milliseconds.flooredQuotient(60_000) + 1
         var day = minute.flooredQuotient(1_440)
         var from = minute - day * 1_440
-        // 29 February comes at least every eight years, and on each day of the week at least every forty.
+        // Searching 40 years is enough. Even 29 February falls on each day of the week within that time.
         let last = day + 366 * 40
         while day <= last {
             let date = CivilDate(days: day)

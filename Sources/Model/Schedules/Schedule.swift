@@ -59,8 +59,8 @@ package struct Schedule: Equatable, Sendable {
         self.name = name
         self.timing = timing
         self.action = action
-        // The schedule stays valid after the creator's token has expired. It never consumes messages, so it needs no
-        // `consume` filters.
+        // Drop the expiry, because the schedule outlives its creator's token. Drop the `consume` filters too, because a
+        // schedule never consumes messages.
         self.creator = Principal(
             user: creator.user, groups: creator.groups, roles: creator.roles,
             narrowing: creator.narrowing.map { TopicNarrowing(read: $0.read, write: $0.write, manage: $0.manage) })
@@ -78,8 +78,8 @@ package struct Schedule: Equatable, Sendable {
         }
     }
 
-    /// The id of the message that a run publishes. All nodes use the same id, so a run that two nodes execute counts
-    /// once.
+    /// The message id for the run that is due at this time. All nodes compute the same id, so the message is
+    /// deduplicated if two nodes execute the same run.
     package func firingID(due: WallTime) -> String { "\(id)@\(due.milliseconds)" }
 }
 

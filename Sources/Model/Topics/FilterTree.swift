@@ -1,8 +1,7 @@
 /// A map from topic filters to values that quickly finds all filters that match a topic name.
 ///
-/// A filter without wildcards needs one dictionary lookup. Filters with wildcards are in a tree with one level of the
-/// topic name per tree level. A tree node keeps up to ``bucketSize`` filters in a list before it splits, so that a few
-/// filters need little memory.
+/// A filter without wildcards needs one dictionary lookup. Filters with wildcards are stored in a trie, keyed by topic
+/// level. To save memory, a tree node splits only when it holds more than ``bucketSize`` filters.
 package struct FilterTree<Value> {
     /// How many filters a tree node holds before it splits.
     static var bucketSize: Int { 16 }

@@ -17,14 +17,14 @@ package struct TopicDefinition: Equatable, Sendable {
     package let generation: UInt32
     package let kind: Kind
     package let durability: Durability
-    /// The user who created the topic; empty for an anonymous user.
+    /// The topic's owner, by default the user who created it; empty for an anonymous user.
     package let owner: String
     /// The creator's groups. Users in these groups get the group rights of the permission mask. At most
     /// ``maximumGroups``.
     package let groups: [String]
     package let created: HybridTime
     package let creator: Origin
-    /// Records and checkpoints with more groups are invalid.
+    /// The maximum number of ``groups``. Records and checkpoints with more are rejected as invalid.
     package static let maximumGroups = 1_024
     package var settings: TopicSettings
 

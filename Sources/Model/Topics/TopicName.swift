@@ -141,7 +141,7 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
             guard !isEnded else { return false }
             let end = rest.firstIndex(of: UInt8(ascii: "/"))
             let part = rest[..<(end ?? rest.endIndex)]
-            // Compare as text, like `==` of names, so that all spellings of a name match the same filters.
+            // Compare as strings, not bytes, so that canonically equivalent Unicode names match the same filters.
             guard level == "+" || level == Substring(part) else { return false }
             if let end { rest = rest[rest.index(after: end)...] } else { isEnded = true }
         }

@@ -15,7 +15,8 @@ package struct FollowerID: Hashable, Comparable, Sendable {
 
 /// An action that the state machine asks its driver to take. Effects are executed in order.
 package enum Effect: Sendable {
-    /// Fetch a token, send the input `dialing`, and open a WebSocket. Then send `opened` with the token, or `closed`.
+    /// Fetch a token, pass the input `dialing` to the machine, and open a WebSocket. Then pass `opened` with the token,
+    /// or `closed` if the attempt failed.
     case connect(NodeURL)
     /// Close the socket, and send no more inputs for it.
     case disconnect

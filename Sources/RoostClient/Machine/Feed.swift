@@ -10,7 +10,8 @@ struct Feed {
     var members = Members()
     /// Whether a request about the feed is in flight.
     var isBusy = false
-    /// The attributes of the last `subscribe`; `nil` if the node has no subscription.
+    /// The encoded attributes of the last `subscribe`, used to detect changed options; `nil` if the node has no
+    /// subscription.
     var plan: [UInt8]?
     /// Whether a resume has failed and will be retried.
     var isWaiting = false

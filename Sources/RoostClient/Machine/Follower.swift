@@ -59,9 +59,10 @@ struct Follower {
         places[topic, default: [:]].advance(to: cursor)
     }
 
-    /// Applies the cursor from which a node resumes a topic. Returns whether the cursor replaced the stored position.
+    /// Resets a table's position to the cursor from which the node resumes. Does nothing and returns false for a
+    /// stream.
     ///
-    /// Only a table's position is replaced. The new node may be missing row versions that the previous node already
+    /// The position may move back, because the new node may be missing row versions that the previous node already
     /// delivered. The new node resends those versions once it has them.
     mutating func resume(_ topic: String, at cursor: Offsets) -> Bool {
         guard tables.contains(topic) else { return false }
@@ -73,7 +74,7 @@ struct Follower {
     /// Records that a topic was deleted. Its position is kept until all nodes know of the deletion. Otherwise a node
     /// that still has the topic would send it again from the start.
     ///
-    /// Returns the positions of previously deleted topics that this call discards.
+    /// Also discards the positions of topics that were deleted at least `spread` ago, and returns those changes.
     mutating func topicEnded(_ topic: String, at now: Duration) -> [Movement] {
         guard let place = places[topic] else { return [] }
         endedTopics.removeAll { $0.topic == topic }
@@ -129,7 +130,7 @@ struct Follower {
         if let earlier = recent[digest], time.isNear(earlier) { return true }
         var known = copies[digest] ?? Copies(time: time)
         if !time.isNear(known.time) { known = Copies(time: time) }
-        // An earlier subscription may have received a copy that precedes this subscription's start cursor.
+        // If the start cursor covers another copy, the caller already received the message in an earlier subscription.
         let start = start[event.topic] ?? [:]
         if known.places.contains(where: { $0.value <= start.offset(of: $0.key) }) { return true }
         known.places[event.partition] = event.offset

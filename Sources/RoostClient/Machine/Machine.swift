@@ -73,21 +73,22 @@ package struct Machine {
     private static let backOffBase = Duration.milliseconds(200)
     /// The cap on the retry delay, including a delay that a node requests.
     private static let backOffLimit = Duration.seconds(15)
-    /// The timeouts for establishing a session: one for the caller's addresses, and one for discovered addresses.
+    /// The timeouts for establishing a session. Discovered addresses get less time than configured ones, because they
+    /// may be unreachable from this client.
     private static let connectLimit = Duration.seconds(10)
     private static let discoveredLimit = Duration.seconds(2)
     /// The client sends a ping after this much silence, and disconnects if the silence lasts twice as long.
     private static let silenceLimit = Duration.seconds(15)
     /// A connection that lasts this long resets the retry delay to its minimum.
     private static let stable = Duration.seconds(5)
-    /// The minimum time between two renewals of a token. A token's lifetime may be shorter than the node's expiry
-    /// warning period.
+    /// The minimum time between token renewals. Without it, a short-lived token would trigger an expiry warning as soon
+    /// as it is sent, and the client would renew in a loop.
     private static let renewal = Duration.seconds(5)
     /// The interval at which the client asks for the cluster's nodes.
     private static let discovery = Duration.seconds(30)
     /// The interval at which timeouts are checked and resumes are retried.
     private static let sweep = Duration.milliseconds(500)
-    /// The cap on the failure count. The retry delay reaches its maximum before the count reaches this cap.
+    /// The cap on the failure count, which keeps the exponential backoff from overflowing.
     private static let failureLimit = 16
 
     private var link: Link
@@ -113,7 +114,8 @@ package struct Machine {
     private var connectedAt: Duration?
     private var renewedAt = Duration.zero - Machine.renewal
     private var failures = 0
-    /// A sentence about the last failed connection, with a leading space. Empty if there is a session.
+    /// A sentence about the last failed connection, to append to timeout errors. It starts with a space, and is empty
+    /// while there is a session.
     private var trouble = ""
     private var askedWait: Duration?
 
@@ -227,7 +229,7 @@ package struct Machine {
     // MARK: Frames
 
     private mutating func receive(_ text: [UInt8]) {
-        // A page of history contains messages that may already be nested to the usual limit.
+        // Allow extra depth, because a history page wraps messages that may themselves be at the usual depth limit.
         guard let frame = try? JSONView(parsing: text, depthLimit: 128), let type = frame["type"]?.string else {
             return closed(1006, "the node sent what is no frame")
         }
@@ -310,8 +312,8 @@ package struct Machine {
         }
     }
 
-    /// Sends a ping to a silent node, and disconnects if there is still no answer. A half-open connection reports no
-    /// error.
+    /// Sends a ping to a silent node, and disconnects if there is still no answer. This detects half-open connections,
+    /// which report no error.
     private mutating func checkSilence() {
         if isSilent { return closed(1006, "the node fell silent") }
         isSilent = true
@@ -420,8 +422,8 @@ package struct Machine {
         }
     }
 
-    /// Disconnects, and schedules a connection to the next node: after the delay that the node asked for, or else after
-    /// a random delay (full jitter).
+    /// Disconnects, and schedules a connection to the next node. Uses the delay that the node requested, if any.
+    /// Otherwise uses exponential backoff with full jitter.
     private mutating func retry(_ code: Int, _ reason: String) {
         let cause = reason.isEmpty ? "\(code)" : reason
         trouble = url.map { " The last attempt to connect to \($0) failed: \(cause)." } ?? ""

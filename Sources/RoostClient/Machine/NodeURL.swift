@@ -82,8 +82,8 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
     package var description: String { "\(isSecure ? "wss" : "ws")://\(authority)\(target)" }
 
     /// Returns the URLs of a cluster's members that this client can probably reach. If the client uses a public
-    /// address, private addresses are left out. If the URL has a path, the client is behind a proxy, so the result is
-    /// empty.
+    /// address, private addresses are left out. A path other than `/live` indicates a proxy, in which case the result
+    /// is empty.
     func addresses(ofMembers members: [JSONView]) -> [NodeURL] {
         guard target == "/live" || target.hasPrefix("/live?") else { return [] }
         let urls = members.compactMap { member -> NodeURL? in
@@ -96,7 +96,7 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
             let reach = Reach(url.host)
             return reach == .anywhere || reach == Reach(host) ? url : nil
         }
-        // A private address that belongs to no member is that of a load balancer.
+        // If the client uses a private address that no member has, assume a load balancer and do not bypass it.
         return Reach(host) == .network && !urls.contains { $0.authority == authority } ? [] : urls
     }
 

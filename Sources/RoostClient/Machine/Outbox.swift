@@ -34,9 +34,9 @@ struct Request {
 /// The queued and in-flight requests, in call order.
 ///
 /// A single bad request could make every node close the connection, and block all other requests. To identify the bad
-/// request, every request that is in flight when a connection ends gets a strike. If the close code blames the client,
-/// all in-flight requests become suspects immediately. Suspects are sent one at a time. So the bad request is found and
-/// fails after a few connections, and the others continue.
+/// request, every request that is in flight when a connection ends gets a strike. A request becomes a suspect after two
+/// strikes, or immediately if the close code blames the client. Suspects are sent one at a time, so only the bad
+/// request collects further strikes. It eventually fails, and the others continue.
 struct Outbox {
     /// The maximum number of requests in flight. Nodes refuse more than 10,000.
     static let window = 1_000

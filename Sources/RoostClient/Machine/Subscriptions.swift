@@ -21,15 +21,15 @@ struct Subscriptions {
     private var wildcards: [String] = []
     private var lastNumber = 0
     private var copies = RecentMessages<Copies>()
-    /// Followers waiting to start. Each waits until all feeds that overlap its feed have no change in progress.
+    /// Followers waiting to start. A follower waits while any overlapping feed has a request in flight or pending.
     private var joining: [FollowerID] = []
     /// Paused followers that have left their feed until their readers have caught up.
     private var absent: [FollowerID] = []
-    /// Feeds that are resumed when no related feed is busy. A node may process a connection's subscribes in any order,
-    /// and the last one determines the position of a topic.
+    /// Feeds waiting to resume until no overlapping feed has a request in flight. Overlapping subscribes must be sent
+    /// one at a time: a node may process them in any order, and the last one sets the topic's position.
     private var deferred: [String] = []
-    /// Feeds whose position was moved to suit a single follower. Their messages are ignored until the position is
-    /// corrected.
+    /// Feeds whose position on the node was moved by one follower's subscribe. Their messages are ignored until the
+    /// feed resumes from the earliest position of all followers.
     private var moved: Set<String> = []
 
     private var feedsInOrder: [Feed] { feeds.values.sorted { $0.number < $1.number } }
@@ -91,8 +91,8 @@ struct Subscriptions {
         startNext(&link)
     }
 
-    /// Stores this client's presence state for a topic. Returns whether the state will be sent when the subscription
-    /// becomes active.
+    /// Stores this client's presence state for a topic. Returns true if the subscription is not active yet, in which
+    /// case the state is sent later.
     mutating func setPresence(_ state: JSONValue, in topic: String) -> Bool {
         guard let feed = feeds[topic] else { return false }
         feeds[topic]?.members.state = state
@@ -182,7 +182,7 @@ struct Subscriptions {
         for id in wildcards.flatMap({ feeds[$0]?.followers ?? [] }) {
             for movement in followers[id]?.topicEnded(topic, at: link.now) ?? [] { link.tell(id, .moved(movement)) }
         }
-        // If a subscribe is in flight, its response has the current state.
+        // Do not end a feed that has a request in flight. The response will show whether the topic is still available.
         if let feed = feeds[topic], !feed.isBusy {
             end(topic, error, &link)
         } else if error.code == "CONNECTION_LIMIT" {
@@ -293,7 +293,8 @@ struct Subscriptions {
         }
     }
 
-    /// Resumes related feeds, because a follower that has left may have moved their position.
+    /// Resumes the feeds that overlap a topic after a follower has left. That follower's subscribe may have moved their
+    /// position on the node.
     private mutating func rewind(_ topic: String, _ link: inout Link) {
         guard link.isConnected else { return }
         for each in related(topic).filter(isStarted) {
@@ -399,8 +400,8 @@ struct Subscriptions {
                     link.tell(id, .moved(.replaced(topic: topic, cursor)))
                     continue
                 }
-                // The node resumed from the earliest position of all followers, so only the partitions marked complete
-                // apply to every follower.
+                // The cursor describes the shared feed, not this follower. Take only the entries that mark partitions
+                // as complete, because those apply to every follower.
                 let complete = cursor.filter { $0.value == Offsets.complete }
                 if !complete.isEmpty { advance(id, [topic: complete], &link) }
             }
@@ -550,8 +551,8 @@ struct Subscriptions {
 
     // MARK: Members
 
-    /// Requests the member list after each subscribe. The old connection is no longer a member, and only the node has
-    /// the current list.
+    /// Requests the member list and resends this client's presence state. This is needed after each subscribe, because
+    /// the members may have changed while the client was disconnected.
     private mutating func askForMembers(_ topic: String, _ link: inout Link) {
         guard let feed = feeds[topic] else { return }
         let name = JSONValue(stringLiteral: topic)

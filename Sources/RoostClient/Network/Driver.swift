@@ -147,7 +147,7 @@ actor Driver {
     }
 
     private func setTimer(at now: Duration) {
-        // A timer that fires too early is harmless.
+        // Keep the existing timer if it fires no later than the deadline. Waking up early is harmless.
         if let wakeUp, let deadline = machine.deadline, wakeUp.deadline <= deadline { return }
         wakeUp?.timer.cancel()
         wakeUp = nil
@@ -317,7 +317,7 @@ actor Driver {
     fileprivate func allWritten() -> EventLoopFuture<Void> { written ?? eventLoop.makeSucceededVoidFuture() }
 }
 
-/// Describes an error thrown by the caller's code, for people who cannot see that code.
+/// Returns a readable message for an error thrown by a responder or a token provider.
 private func describe(_ error: any Error) -> String {
     switch error {
     case let error as RoostError: error.message

@@ -63,8 +63,8 @@ public struct Start: Sendable, Equatable {
 package typealias Offsets = [String: UInt64]
 
 extension Offsets {
-    /// The offset that marks a partition as fully read, along with the partitions from all earlier runs of the same
-    /// node.
+    /// A special offset that marks a partition as fully read. It also covers the partitions from all earlier runs of
+    /// the same node.
     static let complete: UInt64 = 9_007_199_254_740_991
 
     /// Returns the last read offset of a partition, or 0 if there is none.
@@ -84,8 +84,8 @@ extension Offsets {
         }
     }
 
-    /// Whether marking `last` as complete also covers `partition`: both come from the same node, and `partition` is not
-    /// from a later run.
+    /// Whether marking `last` as complete also covers `partition`. It does if both have the same node and generation,
+    /// and `partition` is from the same or an earlier run.
     private static func isWithin(_ partition: String, _ last: String) -> Bool {
         if partition == last { return true }
         guard partition.dropFirst(originLength) == last.dropFirst(originLength),

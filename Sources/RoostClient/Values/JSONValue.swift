@@ -140,7 +140,7 @@ extension JSONValue: ExpressibleByStringLiteral, ExpressibleByIntegerLiteral, Ex
     }
 }
 
-// Encoders and decoders for other formats need the value's structure, not its JSON text.
+// `Codable` support. It uses the value's structure instead of its JSON text, so that it works with any format.
 extension JSONValue {
     private struct MemberKey: CodingKey {
         let stringValue: String

@@ -1,7 +1,7 @@
 import Broker
 import Model
 
-/// The credentials of a request, and the headers that decide whether they are accepted.
+/// A request's credentials, plus the `Origin` and `Host` headers that authentication also checks.
 package struct Credentials: Sendable, Equatable {
     /// From `Authorization: Bearer` or `?token=`.
     package var token: String?
@@ -90,16 +90,16 @@ package struct Authentication: Sendable {
         return .success(anonymous)
     }
 
-    /// Whether anonymous requests for this host are accepted. Pages of an allowed origin may use any name, and
-    /// non-browser clients may use names without a dot.
+    /// Whether anonymous requests with this `Host` header are accepted. Known host names always are. A page from an
+    /// allowed origin may use any name. A non-browser client may use any name without a dot.
     private func allows(host: String, origin: String?) -> Bool {
         if hosts.contains(host) { return true }
         guard let origin else { return HostNames.isLocalName(host) }
         return allows(origin: origin, host: nil)
     }
 
-    /// Whether pages from an origin may send requests without a token. The origin must be configured, have the same
-    /// host, or be on this machine. Non-browser clients send no origin and are allowed.
+    /// Whether pages from this origin may send requests without a token. An origin is allowed if it is configured,
+    /// matches the `Host` header, or is a loopback address. Non-browser clients send no origin and are allowed.
     package func allows(origin: String?, host: String?) -> Bool {
         guard let origin else { return true }
         if origins.contains(origin) || origins.contains("*") { return true }

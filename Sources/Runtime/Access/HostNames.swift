@@ -27,8 +27,8 @@ package struct HostNames: Sendable {
             || names.contains(name)
     }
 
-    /// Whether a `Host` header has a name without a dot, such as the names of containers, Kubernetes services and
-    /// machines in a local network. Websites have no such names.
+    /// Whether the name in a `Host` header has no dot. Containers, Kubernetes services and machines on a local network
+    /// have such names, but websites do not.
     static func isLocalName(_ host: String) -> Bool { !canonical(host).contains(".") }
 
     /// The host in `HOST`, `HOST:PORT` or `SCHEME://HOST:PORT`: in lower case, without brackets and without a trailing

@@ -14,10 +14,9 @@ package struct LoginThrottle: Sendable {
     package static let freeAttemptsForAddress = 20
     /// The maximum delay between two attempts.
     package static let maximumDelay: Duration = .seconds(60)
-    /// How long failures are remembered after the last one. They can be remembered for up to twice as long.
+    /// The minimum time for which a failure count is kept after the last failure, unless `capacity` is reached.
     package static let failureLifetime: Duration = .seconds(900)
-    /// The maximum number of counters in each of two generations. When the newer generation is full, the older one is
-    /// dropped.
+    /// The maximum number of counters in `recent`. When `recent` is full, it replaces `older` and starts empty.
     package static let capacity = 10_000
 
     private enum Key: Hashable {
@@ -53,7 +52,8 @@ package struct LoginThrottle: Sendable {
         let keys = [Key.address(address), .user(user, address)]
         let blocked = keys.map { failures($0).blocked }.max() ?? .zero
         guard blocked <= now else { return blocked - now }
-        // If delays apply, only one attempt can be in progress: block the next attempt before checking this password.
+        // Once the free attempts are used up, start the next delay before checking this password. Otherwise parallel
+        // attempts would bypass the delay.
         for key in keys where failures(key).count >= key.freeAttempts { block(key, at: now) }
         return nil
     }

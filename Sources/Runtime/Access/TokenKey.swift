@@ -56,7 +56,8 @@ package struct TokenKey: Sendable {
         return keys
     }
 
-    /// Nil if the key has no `kid`, is invalid, or is for another purpose or algorithm. A set may contain such keys.
+    /// Parses one key of a JSON Web Key Set. Returns nil if the key must be skipped: it is invalid, has no `kid`, is
+    /// not for signatures, or uses an unsupported algorithm.
     private init?(jwk: JSONView) {
         guard let identifier = jwk["kid"]?.string, let name = jwk["alg"]?.string,
             let algorithm = TokenAlgorithm(rawValue: name), jwk["use"]?.string ?? "sig" == "sig",

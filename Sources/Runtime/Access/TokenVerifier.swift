@@ -84,8 +84,8 @@ package struct TokenVerifier: Sendable {
                 }
                 return key
             }
-            // If there are keys with a `kid`, a token with an unknown `kid` is refused instead of tried with another
-            // key.
+            // The token's `kid` is unknown. Fall back to a key without a `kid` only if no key for this algorithm has a
+            // `kid`.
             guard !keys.contains(where: { $0.identifier != nil && $0.algorithm == algorithm }) else {
                 throw .authenticationFailed("the token's kid is unknown")
             }

@@ -27,7 +27,7 @@ package struct UserFile: Sendable {
     }
 
     package private(set) var users: [String: User]
-    /// The hash that is checked for unknown users, so that the response takes as long as for known ones.
+    /// A dummy hash to check when the user is unknown, so that response times do not reveal which users exist.
     private let dummyPassword: PasswordHash
 
     package init(_ users: [User] = []) {

@@ -50,7 +50,8 @@ package final class AuditLog: Sendable {
         if isRecorded { write(entry, text, at: now) }
     }
 
-    /// Writes the quota summaries that are due, and rewrites lost entries. Call this once per second.
+    /// Writes a summary for each user who exceeded the audit quota, if summaries are due. Also rewrites entries that
+    /// were lost (see `EarlyEntries`). Call this once per second.
     ///
     /// - Parameter isLast: whether the node is stopping.
     package func update(isLast: Bool = false) {

@@ -32,7 +32,8 @@ package struct NodeConfiguration: Sendable {
     package var cluster: String
     /// One to three key files, the current key first. If empty, the node creates a key in its data directory.
     package var clusterKeyFiles: [String]
-    /// The number of nodes that store each record; default 3.
+    /// The replication factor; default 3. `replicated` waits for a majority of this many nodes, or of all members if
+    /// there are fewer. Every member still stores every topic.
     package var replicas: Int
     package var authSecretFile: String?
     /// Files with public keys: PEM or JSON Web Key Sets.

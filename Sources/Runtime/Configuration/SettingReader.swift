@@ -34,7 +34,7 @@ struct SettingReader {
         }
     }
 
-    /// Parses a limit. 0 means no limit and is returned as `.some(nil)`.
+    /// Parses a limit. Returns nil if the setting is not set, and `.some(nil)` for 0, which means no limit.
     func limit(_ key: SettingKey, in range: ClosedRange<Int>) throws(ConfigurationError) -> Int?? {
         let words = "a whole number from \(range.lowerBound) to \(range.upperBound), or 0 for no limit"
         return try value(key, expected: words) { text in

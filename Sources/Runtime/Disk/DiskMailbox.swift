@@ -31,8 +31,8 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
 
     /// Enqueues an element, and wakes the consumer if the element is urgent enough.
     ///
-    /// This signals even if an earlier ``enqueue(_:_:)`` has requested a wakeup already: the caller of that method may
-    /// not have called ``wake()`` yet.
+    /// An urgent element always signals the consumer, even if ``enqueue(_:_:)`` has already requested a wakeup. That
+    /// method's caller may not have called ``wake()`` yet.
     package func put(_ element: Element, _ urgency: Urgency = .now) {
         if add(element, urgency).isUrgent { wake() }
     }
@@ -71,7 +71,7 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         case sometime
         /// Wakes the consumer, unless it is due to wake up soon anyway.
         case soon
-        /// Like ``soon``, but a consumer can choose to wake up for this urgency while ignoring ``soon``.
+        /// One level above ``soon``, so that a consumer can wake up for these elements and sleep through ``soon``.
         case sooner
         /// Always wakes the consumer.
         case now
@@ -88,7 +88,7 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         pthread_mutex_lock(mutex)
         defer { pthread_mutex_unlock(mutex) }
         self.wakeThreshold = wakeThreshold
-        // A less urgent element may have been queued while the consumer was awake or had a higher threshold.
+        // An element that did not wake the consumer under the previous threshold may exceed the new threshold.
         if highestQuietUrgency > wakeThreshold { isWakeRequested = true }
         var end = timespec(
             tv_sec: Int(deadline.nanoseconds / 1_000_000_000), tv_nsec: Int(deadline.nanoseconds % 1_000_000_000))

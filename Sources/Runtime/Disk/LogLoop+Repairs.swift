@@ -32,7 +32,8 @@ extension LogLoop {
         do { report(try log.examineSuspects()) } catch { notify(.maintenanceFailed(error)) }
     }
 
-    /// Writes recovered records back to each segment for which all requests are answered.
+    /// Writes recovered records back to the damaged segments. A segment is written once peers have answered all
+    /// requests for it.
     mutating func writeRepairs() {
         guard !hasFailed else { return }
         do {

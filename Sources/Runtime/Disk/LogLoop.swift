@@ -15,7 +15,7 @@ struct LogLoop: ~Copyable {
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
     private var notifiedDurable: UInt64
-    /// The last written record whose sync is awaited.
+    /// The local sequence number of the last written record that needs an immediate sync.
     private var awaitedThrough: UInt64 = 0
     private var isStalled = false
     private var stallCause = StorageError.full
@@ -29,7 +29,7 @@ struct LogLoop: ~Copyable {
     /// The deadline for syncing what has been written.
     private var syncAt = MonotonicTime.distantFuture
     private var compactAt: MonotonicTime
-    /// When to next write the records whose sync is deferred. Set while such records keep arriving.
+    /// When to write the next batch of records whose sync is deferred; `.distantFuture` once they stop arriving.
     private var nextWriteAt = MonotonicTime.distantFuture
 
     /// The longest time that non-urgent elements stay queued. See ``LogThread/enqueue(_:bytes:)``.
@@ -101,7 +101,7 @@ struct LogLoop: ~Copyable {
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
         if let syncStartedAt, !isSlow, !hasFailed { next = min(next, syncStartedAt + settings.slowSyncLimit) }
-        // If a sync is due while another is running, the running sync wakes the thread when it completes.
+        // An overdue sync needs no timer: it waits for the running sync, whose completion wakes the thread.
         return syncAt > now ? min(next, syncAt) : next
     }
 
@@ -158,7 +158,7 @@ struct LogLoop: ~Copyable {
         case .skip(let run): log.skip(run)
         case .read(let read, let reply): reads.add(.topic(read, reply))
         case .survey(let read, let reply): surveys.append((read, reply))
-        // These answers include everything that was enqueued before the request.
+        // Write the pending records first, so that the reply covers everything enqueued before the request.
         case .statistics(let topic, let generation, let reply):
             write(written)
             reply(log.statistics(of: topic, generation: generation, at: clocks().wall))
@@ -219,7 +219,7 @@ struct LogLoop: ~Copyable {
         pending = []
     }
 
-    /// Appends a batch. If the disk is full and a pending record frees space, the disk reserve is used.
+    /// Appends a batch. If the disk is full, uses the disk reserve, but only if a pending record will free space.
     private mutating func append(_ batch: [Sequenced]) throws(StorageError) {
         guard isStalled, pending.contains(where: \.record.makesRoom) else { return try log.append(batch) }
         try log.appendWithReserve(batch)

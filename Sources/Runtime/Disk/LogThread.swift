@@ -9,8 +9,8 @@ import Synchronization
 package final class LogThread: Sendable {
     /// A notification to the log's owner, sent on the log thread.
     package enum Notice: Sendable {
-        /// All records up to this local sequence number are durable. `isAwaited` is false if none of the newly synced
-        /// records is awaited (``Sequenced/isSyncDeferred``).
+        /// All records up to this local sequence number are durable. `isAwaited` is false if nobody was waiting for
+        /// this sync (see ``Sequenced/isSyncDeferred``).
         case durable(through: UInt64, isAwaited: Bool)
         /// Records cannot be written at present. They stay queued, and the log retries every `retryInterval`.
         case stalled(StorageError)
@@ -38,8 +38,8 @@ package final class LogThread: Sendable {
         package var compactionInterval: Duration = .seconds(10)
         /// Delay between a failed append and the next attempt. Default 1 s.
         package var retryInterval: Duration = .seconds(1)
-        /// How long a steady flow of records whose sync is deferred is buffered before a write. Default 25 ms. Waking
-        /// the log thread for each record would cost more than writing the record.
+        /// How long records are buffered before a write when they arrive steadily and nobody waits for their sync.
+        /// Default 25 ms. Waking the log thread for each record would cost more than writing the record.
         package var writeDelay: Duration = .milliseconds(25)
         /// The longest time that a record's sync can be deferred, including the time it is buffered. Default 50 ms.
         /// Syncing each message published with `accepted` separately would cost more than all other work.
@@ -61,7 +61,7 @@ package final class LogThread: Sendable {
 
     private let mailbox = DiskMailbox<LogCommand>()
     private let syncs = DiskMailbox<SyncTicket?>()
-    /// Holds at most one ticket.
+    /// The compaction thread's queue. It holds at most one ticket.
     private let compactions = DiskMailbox<CompactionTicket?>()
     private let backlog = Atomic<Int>(0)
     private let settings: Settings

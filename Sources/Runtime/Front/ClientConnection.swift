@@ -34,8 +34,8 @@ class ClientConnection: ChannelInboundHandler {
     private var permit: ConnectionPermit?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
     private var endReason: String?
-    /// Whether the upgrade response is held back until the protocol's initial subscriptions are active. A client that
-    /// has just connected then misses no messages.
+    /// Whether output, including the upgrade response, is held back until the protocol's initial subscriptions are
+    /// active. This ensures that the client misses no message published after it sees the connection open.
     private(set) var isOutputHeld = false
 
     enum Stage {
@@ -195,7 +195,7 @@ class ClientConnection: ChannelInboundHandler {
         move(retryAfter: delay, nodes: nodes, until: loop.settings.clock().monotonic + Self.moveLimit)
     }
 
-    /// Longer than any reply takes, including `stored` and `replicated`.
+    /// How long a move waits for pending replies. It exceeds the timeouts of `stored` and `replicated`.
     static let moveLimit: Duration = .seconds(6)
 
     private func move(retryAfter delay: Duration, nodes: [String], until limit: MonotonicTime) {

@@ -15,8 +15,8 @@ struct DeliveryTurn {
     private var began = MonotonicTime.zero
     private var ended = MonotonicTime.zero
 
-    /// Call this before a slice is delivered. It continues the current turn, unless the loop did something else in
-    /// between.
+    /// Call this before delivering a slice of records. Starts a new turn if more than `pause` has passed since the last
+    /// slice.
     mutating func startSlice(at now: MonotonicTime) {
         if now > ended + Self.pause { began = now }
     }

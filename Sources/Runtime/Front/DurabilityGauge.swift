@@ -1,10 +1,9 @@
 import Synchronization
 
-/// The local sequence number up to which records are durable, written by another thread and read by a loop.
+/// Tells an event loop up to which local sequence number records are durable. Another thread updates the number.
 ///
-/// The loop is woken only if it is waiting for the number to advance: most messages are published without waiting for
-/// the disk, and a wakeup costs more than a delivery. Each loop has one gauge for this node's disk and one for the
-/// replicas.
+/// An update wakes the loop only if the loop is waiting for it. Most publishers do not wait for the disk, and a wakeup
+/// costs more than a delivery. Each loop has two gauges: one for this node's disk and one for the replicas.
 package final class DurabilityGauge: Sendable {
     private let reached = Atomic<UInt64>(0)
     private let awaited = Atomic<Bool>(false)
@@ -22,7 +21,8 @@ package final class DurabilityGauge: Sendable {
 
     /// Returns the last durable local sequence number, and requests a wakeup when it advances.
     ///
-    /// If this runs at the same time as ``advance(to:)``, at least one of the two sees the effect of the other.
+    /// A concurrent ``advance(to:)`` is never missed: either this call returns the new number, or that call sees the
+    /// wakeup request.
     ///
     /// - Parameter begun: called if the loop was not waiting before.
     package func awaitMore(begun: () -> Void = {}) -> UInt64 {

@@ -20,7 +20,7 @@ package final class FrontGate: Sendable {
     /// Refuses every request from now on, because the components that would answer it are about to stop.
     package func seal() { isSealed.store(true, ordering: .sequentiallyConsistent) }
 
-    /// Counts a request until ``end()``. Returns whether it may be answered.
+    /// Counts a request as in progress until ``end()`` is called. Returns false if the gate is sealed.
     func admitRequest() -> Bool {
         unanswered.add(1, ordering: .sequentiallyConsistent)
         return !isSealed.load(ordering: .sequentiallyConsistent)

@@ -73,9 +73,8 @@ package struct FrontListener: Sendable {
                 channel: try await bootstrap.bind(host: hostPort.host, port: Int(hostPort.port)).get())
         }
         let channel = try await bootstrap.withBoundSocket(socket).get()
-        // SwiftNIO calls `listen` on the socket again with its default backlog of 128, before it applies the options.
-        // With more simultaneous connections than that, some would wait for a second or more, or fail. So set the
-        // backlog again.
+        // Restore the backlog: SwiftNIO has called `listen` on the socket again with its default of 128. In a larger
+        // burst, connections would fail or wait a second or more.
         try await channel.eventLoop.submit {
             try channel.pipeline.syncOperations.withUnsafeTransportIfAvailable(of: NIOBSDSocket.Handle.self) { socket in
                 guard Glibc.listen(socket, backlog) == 0 else { throw IOError(errnoCode: errno, reason: "listen") }

@@ -70,7 +70,7 @@ extension FrontLoop {
         var page = ConnectionPage()
         let end = min(owners.count, Int(first) + ConnectionSearch.scanLimit)
         if let order = search.order {
-            // Describe only the connections that can be in the result.
+            // Sort first, so that only the top `limit` connections need a full description.
             let found = clients(min(Int(first), end)..<end, search).map { ($0, measure($0, by: order)) }
             page.connections = found.sorted { $0.1 > $1.1 }.prefix(search.limit).compactMap { describe($0.0, search) }
             if end < owners.count { page.next = UInt32(end) }
@@ -109,8 +109,8 @@ extension FrontLoop {
         }
     }
 
-    /// Disconnects a user's clients in one range of connection indexes. Returns the number disconnected, and the index
-    /// at which to continue.
+    /// Disconnects a user's clients, scanning a limited number of connections from index `first`. Returns how many were
+    /// disconnected, and the index at which to continue.
     func disconnect(user: String, from first: UInt32) -> (count: Int, next: UInt32?) {
         let end = min(owners.count, Int(first) + ConnectionSearch.scanLimit)
         let found = clients(min(Int(first), end)..<end, ConnectionSearch(user: user)).compactMap(\.connection)
@@ -154,7 +154,8 @@ package struct MessageRate {
     /// Starts a new interval.
     package mutating func mark(at now: MonotonicTime) { marks = (marks.later, Mark(count: count, time: now)) }
 
-    /// Divides by at least one second. Otherwise the first message of a client would give a rate of thousands.
+    /// Messages per second. An interval shorter than a second counts as one second. Otherwise a client's first message
+    /// would give a rate of thousands.
     package func perSecond(at now: MonotonicTime) -> Double {
         Double(count - marks.earlier.count) / max(1, (now - marks.earlier.time) / .seconds(1))
     }

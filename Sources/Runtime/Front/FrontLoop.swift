@@ -26,7 +26,8 @@ package final class FrontLoop {
     /// Sends the same bytes to many sockets with one system call; nil if io_uring is unavailable, not faster, or
     /// disabled.
     let sendRing: SendRing?
-    /// Accessed for every delivery, and never while other code runs. So exclusivity needs no check at run time.
+    /// The shared batches that are not sent yet. Exclusivity checks are off because every delivery accesses this
+    /// property, and accesses never overlap.
     @exclusivity(unchecked) var batches = SharedBatches()
     var isFlushScheduled = false
     /// Connections with frames in their own queues.
@@ -51,14 +52,15 @@ package final class FrontLoop {
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
     /// Whether the processing of `pages` is already scheduled.
     private var arePagesDue = false
-    /// No connection processes postponed input before this time. NIO reads sockets only when no task is due.
+    /// The earliest time at which any connection may process more postponed input. The pause lets NIO read the sockets,
+    /// which it does only when no task is due.
     var postponedInputResumes = NIODeadline.distantPast
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
     private var pingRound = 0
     private var sessionCount: UInt64 = 0
-    /// 56 random bits, chosen when the loop starts. A session id is this prefix plus a counter, and fits in 15 bytes
-    /// for the first 1.6 million sessions. Swift stores strings of this length without an allocation.
+    /// The prefix of this loop's session ids: 56 random bits, chosen at startup. A counter follows the prefix. The
+    /// first 1.6 million ids fit in 15 bytes, so Swift stores them without an allocation.
     private let sessionPrefix: String
     /// Whether the node is stopping or leaving.
     private var isDraining = false
@@ -188,12 +190,12 @@ package final class FrontLoop {
 
     /// Called when the mailbox is no longer empty.
     func mailboxFilled() {
-        // If a delivery is scheduled, the loop checks its sockets first.
+        // Do not run ahead of a scheduled delivery: it was delayed so that the loop can check its sockets.
         if !isDeliveryDue { deliver() }
     }
 
-    /// Delivers the first records in the mailbox. Schedules the next delivery if there are more, or if the turn is
-    /// over, so that the loop checks its sockets first.
+    /// Delivers one slice of records from the mailbox. If more records remain or the turn is over, schedules the next
+    /// delivery for later, so that the loop can check its sockets first.
     private func deliver() {
         let now = settings.clock()
         turn.startSlice(at: now.monotonic)
@@ -332,7 +334,7 @@ package final class FrontLoop {
 
     // MARK: Output of the shard
 
-    /// Runs `body`, and performs the effects that it causes afterwards. Must not be called by an effect.
+    /// Runs `body` and holds back its effects until it returns. Must not be called while an effect is being performed.
     func deferringEffects(_ body: () -> Void) {
         isExecuting = true
         body()
@@ -362,7 +364,7 @@ package final class FrontLoop {
         scheduleWakeUp()
     }
 
-    /// Ends the turn: all client output has been written to the sockets.
+    /// Ends the loop's turn. Call it after all client output has been written to the sockets.
     func endTurn() {
         ledger.endTurn()
         if shard.isMeasuring { shard.sent(at: settings.clock()) }
@@ -472,7 +474,7 @@ package final class FrontLoop {
         return shard.pauseGroups(at: settings.clock(), into: &effects)
     }
 
-    /// Clients that are moved at about the same time get a random reconnect delay up to this.
+    /// The maximum random reconnect delay. It keeps clients that are moved together from reconnecting together.
     private static let moveSpread: Duration = .milliseconds(500)
 
     /// Number of unanswered requests on a connection.
@@ -495,18 +497,18 @@ package final class FrontLoop {
         return open.map(\.closeFuture)
     }
 
-    /// Registers an accepted connection and its permit until it becomes a client or ends.
+    /// Tracks an accepted connection and its permit until the connection closes or becomes a ``ClientConnection``.
     func register(_ channel: any Channel, _ permit: ConnectionPermit) {
         counters[.accepted] += 1
         channels[ObjectIdentifier(channel)] = (channel, permit)
     }
 
-    /// Unregisters a connection that becomes a client, and returns its permit. The client connection must end the
-    /// permit.
+    /// Stops tracking a connection that becomes a ``ClientConnection``. Returns its permit, which the new owner must
+    /// end.
     func removePermit(of channel: any Channel) -> ConnectionPermit? {
         channels.removeValue(forKey: ObjectIdentifier(channel))?.permit
     }
 
-    /// Removes a connection that ended without becoming a client.
+    /// Stops tracking a connection that closed before it became a ``ClientConnection``, and ends its permit.
     func removeClosed(_ channel: any Channel) { channels.removeValue(forKey: ObjectIdentifier(channel))?.permit.end() }
 }

@@ -8,9 +8,9 @@ package struct FrontPort: Sendable {
     let index: Int
     package let eventLoop: any EventLoop
     private let loop: NIOLoopBoundBox<FrontLoop?>
-    /// How far records are durable on this node's disk.
+    /// The local sequence number up to which records are durable on this node's disk.
     let storage = DurabilityGauge()
-    /// How far this node's own records are durable on a majority of the replicas.
+    /// The local sequence number up to which this node's records are durable on a majority of the replicas.
     let replicas = DurabilityGauge()
 
     /// Creates the loop's part of the front. Must be called on the loop.
@@ -116,8 +116,8 @@ package struct FrontPort: Sendable {
     /// Closes a client's connection. Returns its user, or nil if the connection no longer exists.
     func disconnect(_ connection: ConnectionID) async -> String? { await ask { $0.disconnect(connection) } ?? nil }
 
-    /// Closes a user's connections in one range of connection indexes. Returns the number closed, and the index at
-    /// which to continue.
+    /// Closes a user's connections, scanning a limited number of connections from index `first`. Returns how many were
+    /// closed, and the index at which to continue.
     func disconnect(user: String, from first: UInt32) async -> (count: Int, next: UInt32?) {
         await ask { $0.disconnect(user: user, from: first) } ?? (0, nil)
     }

@@ -18,8 +18,8 @@ package struct FrontSettings: Sendable {
     package var sendBatching = SendBatching.automatic
     /// Maximum number of connections. Further upgrades are refused with 503. Default 100,000.
     package var connectionLimit = 100_000
-    /// How many connections above a limit are accepted only to tell the client that the limit is reached. Further ones
-    /// are closed at once. Default 1,024.
+    /// How many extra connections are accepted beyond a limit, so that their clients get an error response. Any further
+    /// connection is closed at once. Default 1,024.
     package var connectionMargin = 1_024
     /// Maximum number of connections per address. Further upgrades are refused with 503. nil means no limit. Default
     /// 10,000.
@@ -88,7 +88,7 @@ package struct FrontSettings: Sendable {
     }
 }
 
-/// The system's monotonic clock and the process's calendar.
+/// Reads the system's monotonic clock, and the wall time from ``SystemCalendar``.
 @Sendable package func systemClock() -> Now {
     Now(
         monotonic: MonotonicTime(nanoseconds: nanoseconds(of: .monotonic)),

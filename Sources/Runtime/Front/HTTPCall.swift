@@ -100,7 +100,7 @@ extension FrontLoop {
     ) -> ConnectionID {
         let call = HTTPCall([command], as: principal, from: address, each: each) { _ in ended() }
         let connection = open({ _ in .httpCall(call) }, principal: principal, speaking: SessionSummary.requestDialect)
-        // The shard treats the call as a congested client, except when the caller requests the next reply.
+        // Mark the session as congested, so that the shard holds back further replies until the caller requests them.
         congested(connection)
         submit(call.requests.map { (connection, $0) })
         return connection

@@ -1,14 +1,14 @@
 import NIOCore
 import WebSocket
 
-/// Passes a connection's bytes to its HTTP handlers and back, and detects upgrades and event streams among later
-/// requests.
+/// Relays bytes between a connection and its HTTP handlers (the "HTTP side"). Also watches for WebSocket upgrades and
+/// event streams that follow ordinary requests.
 ///
-/// Proxies reuse connections, so a WebSocket upgrade may follow other requests, even before they are answered. The
-/// relay knows where each request starts (``RequestFraming``). It holds an upgrade back, with all bytes that follow it,
-/// until all earlier responses are written, and then decides as the ``Sniffer`` does. If the upgrade is accepted, the
-/// HTTP side ends and a ``ClientConnection`` replaces the relay. Otherwise HTTP continues if the connection can stay
-/// open.
+/// Proxies reuse connections, so an upgrade may arrive while earlier requests are still unanswered. The relay finds the
+/// start of each request with ``RequestFraming``. It buffers an upgrade, and everything after it, until the earlier
+/// responses are written. Then it accepts or refuses the upgrade by the same rules as the ``Sniffer``. If the upgrade
+/// is accepted, a ``ClientConnection`` replaces the relay. Otherwise HTTP continues, provided that the connection can
+/// stay open.
 ///
 /// The relay buffers at most one request head and the bytes of one read, because it reads only when the HTTP side asks
 /// for more. Confined to its loop.
@@ -36,8 +36,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     /// Whether the client is waiting for `100 Continue` before it sends the body of its last request.
     private var mustSendContinue = false
 
-    /// Maximum number of pending requests on a connection; later ones are not examined yet. When a client closes the
-    /// connection, the kernel returns everything the client had sent, which may be thousands of requests.
+    /// Maximum number of unanswered requests on a connection. Further requests stay buffered. The limit is needed
+    /// because thousands of requests can arrive at once: when a client closes the connection, the kernel returns all
+    /// its unread input.
     private static let pipelineLimit = 16
 
     private enum Stage {
@@ -93,7 +94,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         stopAcceptingRequests()
     }
 
-    /// Unregisters the connection. Has no effect if it has become a client.
+    /// Unregisters the connection from its loop, unless a ``ClientConnection`` has taken it over.
     private func connectionEnded(_ context: ChannelHandlerContext) {
         end()
         front.confined?.removeClosed(context.channel)
@@ -248,8 +249,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         return UpgradeNegotiator(loop: loop, shared: shared, channel: context.channel, isSecure: isSecure)
     }
 
-    /// Continues once all earlier responses are written and the socket has accepted them. This matters because the
-    /// WebSocket writes directly to the socket.
+    /// Waits until the socket has accepted all earlier responses, then continues. A WebSocket writes directly to the
+    /// socket, so its frames could otherwise overtake those responses.
     private func awaitEarlierResponses() {
         guard isWaiting, responses == requests, let context else { return }
         let written = context.eventLoop.makePromise(of: Void.self)
@@ -315,7 +316,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         context.pipeline.syncOperations.removeHandler(context: context, promise: nil)
     }
 
-    /// HTTP reads on demand and may still answer a client that has closed its side. WebSockets do neither.
+    /// Configures the channel for HTTP or for a WebSocket. Only HTTP reads on demand and allows half-closed
+    /// connections.
     private func setOptions(isHTTP: Bool, _ context: ChannelHandlerContext) -> Bool {
         do {
             try context.channel.syncOptions?.setOption(.allowRemoteHalfClosure, value: isHTTP)

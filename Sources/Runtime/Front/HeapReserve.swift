@@ -2,10 +2,10 @@ import Glibc
 
 /// Enlarges the heap of the calling thread in advance, to avoid a system call for each new page.
 ///
-/// In threads other than the main thread, glibc grows the heap one page at a time, each with an `mprotect(2)`. On a
-/// loop that stores messages, this took 7 % of the time. Once enlarged, most of the heap remains usable after its
-/// memory is returned to the system. So this costs address space, but memory only for a moment. It has no effect if the
-/// system does not overcommit memory (`vm.overcommit_memory` 2).
+/// Outside the main thread, glibc grows the heap one page at a time, with an `mprotect(2)` for each page. This took 7 %
+/// of the time of a loop that stores messages. So this function allocates many blocks and frees them again. The memory
+/// returns to the system, but most of the address space stays usable. This has no effect if the system does not
+/// overcommit memory (`vm.overcommit_memory` 2).
 ///
 /// - Parameter bytes: at most 64 MiB, the maximum size of such a heap.
 func reserveHeap(_ bytes: Int = 48 << 20) {

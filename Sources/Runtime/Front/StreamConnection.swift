@@ -139,7 +139,7 @@ final class StreamConnection: ClientConnection {
         if let connection { loop.stopDirectSend(connection) }
         guard stage == .open, let context else { return }
         stage = .closing
-        // This empty write completes after all earlier ones, including TLS.
+        // This empty write completes after all earlier writes, even with TLS, so the channel can then close.
         let written = context.eventLoop.makePromise(of: Void.self)
         let channel = context.channel
         written.futureResult.whenComplete { _ in channel.close(promise: nil) }

@@ -24,7 +24,8 @@ func nanoseconds(of clock: SystemTime) -> Int64 {
     return Int64(reading.tv_sec) * 1_000_000_000 + Int64(reading.tv_nsec)
 }
 
-/// The process's ``Calendar``. Reading it takes a lock only while the system clock deviates from it.
+/// The process's wall clock: a shared ``Calendar``, which delays jumps of the system clock. A read takes a lock only
+/// while the two clocks disagree.
 final class SystemCalendar: Sendable {
     static let shared = SystemCalendar()
 
@@ -33,7 +34,7 @@ final class SystemCalendar: Sendable {
     private let deviationInMilliseconds = Atomic<Int64>(0)
     private let calendar: Mutex<Calendar>
 
-    /// If the system clock deviates by more than this, in milliseconds, the calendar is consulted under the lock.
+    /// How far the system clock may differ from the calendar, in milliseconds, before a read takes the lock.
     private static let drift: Int64 = 250
 
     private init() {
@@ -42,7 +43,8 @@ final class SystemCalendar: Sendable {
         calendar = Mutex(Calendar(system: system, at: steady))
     }
 
-    /// How far the system clock is ahead of the calendar after a jump that is not adopted yet, in milliseconds.
+    /// The size in milliseconds of a system clock jump that the calendar has not adopted yet. Positive if the system
+    /// clock is ahead.
     var deviation: Int64 { deviationInMilliseconds.load(ordering: .relaxed) }
 
     /// The current time of the process.

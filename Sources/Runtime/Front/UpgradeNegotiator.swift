@@ -69,8 +69,8 @@ struct UpgradeNegotiator {
         let acceptance: Handshake.Acceptance
         switch Handshake.accept(head, subprotocols: endpoint.subprotocols, compresses: loop.settings.compresses) {
         case .failure(let refusal):
-            // Implementations disagree on where the body of such a request ends, so the next request cannot be read
-            // safely.
+            // Close the connection if the upgrade request has a body. Implementations disagree on where that body ends,
+            // so the next request cannot be read safely.
             let closing = closing || refusal == .bodyUnexpected
             loop.counters.refused[.handshake] += 1
             return .refuse(response: refusal.response(closing: closing), closing: closing)
@@ -85,7 +85,8 @@ struct UpgradeNegotiator {
         case .failure(.authenticationRequired) where dialect.authenticatesByMessage:
             return accept(head, dialect, acceptance, nil)
         case .failure(.originForbidden) where dialect.authenticatesByMessage && !loop.authentication.ignoresTokens:
-            // Pages of any origin may authenticate with a token. The client must then send it in its first message.
+            // The origin check applies only to cookies and anonymous access. Accept the connection, so that the client
+            // can send a token in its first message.
             return accept(head, dialect, acceptance, nil)
         case .failure(let refusal):
             var reason = UpgradeRefusalReason.authentication

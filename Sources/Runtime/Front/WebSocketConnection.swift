@@ -19,7 +19,8 @@ final class WebSocketConnection: ClientConnection {
     private var isUnauthenticated: Bool
     /// Bytes of messages received before authentication.
     private var unauthenticatedBytes = 0
-    /// Input that waits for a later turn, because the input before it inflated to more than ``inflatedPerTurn``.
+    /// Input saved for a later turn, because this connection has used up its decompression budget
+    /// (``inflatedPerTurn``).
     private var postponed: [UInt8] = []
     /// Bytes of replies written while the connection was congested.
     private var unreadReplies = 0
@@ -71,7 +72,7 @@ final class WebSocketConnection: ClientConnection {
         bytes.withUnsafeReadableBytes { decodeOneTurn($0) }
     }
 
-    /// After inflating this many bytes, a connection lets the loop serve the others: 512 KiB.
+    /// How many decompressed bytes a connection may process before it yields to other connections: 512 KiB.
     private static let inflatedPerTurn = 524_288
     private static let turnPause = TimeAmount.milliseconds(1)
 
@@ -81,7 +82,7 @@ final class WebSocketConnection: ClientConnection {
             guard inflated < Self.inflatedPerTurn else {
                 postponed = Array(bytes[taken...])
                 setReading(false)
-                // Two pauses, so that connections that already wait come first.
+                // Wait twice the usual pause, so that connections that postponed their input earlier go first.
                 return decodePostponed(at: .now() + Self.turnPause * 2)
             }
             guard let count = decodeFrames(UnsafeRawBufferPointer(rebasing: bytes[taken...])) else { return }
@@ -123,8 +124,8 @@ final class WebSocketConnection: ClientConnection {
             }
             if error.isOfCompression { loop.counters[.inflateRefusals] += 1 }
             close(error.code, reason(for: error))
-            // Nothing more is processed from the client, not even its close frame (RFC 6455 §7.1.7), so close our side
-            // of the stream. Keep receiving, because a TCP reset could otherwise destroy the close frame.
+            // After a violation, all input is ignored, even the client's close frame (RFC 6455 §7.1.7). Close only the
+            // sending side: a full close could cause a TCP reset, and the client could lose our close frame.
             context?.close(mode: .output, promise: nil)
             return nil
         }
@@ -138,8 +139,8 @@ final class WebSocketConnection: ClientConnection {
         }
     }
 
-    /// Limits the memory of one read: once compressed messages have inflated to more than this, they are processed
-    /// before the next one is inflated. 64 KiB, the maximum size of a read.
+    /// How many decompressed bytes may accumulate before the messages are processed: 64 KiB, the maximum size of a
+    /// read. This bounds the memory that one read can use.
     private static let inflatedAtOnce = 65_536
 
     private func dispatch(_ events: [MessageEvent]) {
@@ -234,8 +235,7 @@ final class WebSocketConnection: ClientConnection {
             let session = loop.open(branch, of: self, connection)
             open.insert(branch, form, as: session)
             branches = open
-            // If the client is congested, the branch's events are served from the log, like those of the client's other
-            // sessions.
+            // A new branch inherits the connection's congestion, so its events are also served from the log.
             if isCongested { loop.congested(session) }
         case .requestOn(let branch, let request):
             guard let session = branches?.connection(of: branch) else { return }
@@ -257,7 +257,7 @@ final class WebSocketConnection: ClientConnection {
         }
     }
 
-    /// Counts a branch's request against the rate limit of its connection. It has no other effect.
+    /// A no-op request, submitted with each branch request to charge it to the connection's rate limit.
     private static let rateLimitCharge = Request(
         reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
 
@@ -422,7 +422,7 @@ final class WebSocketConnection: ClientConnection {
         guard context != nil else { return }
         recordEnd(because: "the client closed it\(code.map { " with \($0.rawValue)" } ?? "")")
         if stage == .open { writeClose(code, "") }
-        // The channel may still have output for the peer. Allow it as much time as for a close frame.
+        // The channel may still have unsent output. Give it up to `closeTimeout` to finish.
         closeAfterWrites()
     }
 

@@ -16,8 +16,8 @@ struct GraphQLEndpoint: Sendable {
         router.get("/graphql") { request, context in await answer(request, context) }
     }
 
-    /// GraphQL over HTTP §6.4: an invalid request is answered with 400 if the client accepts the newer media type.
-    /// Older clients look only at `errors`, so they get 200.
+    /// Answers a GraphQL request. An invalid request gets 400 if the client accepts `application/graphql-response+json`
+    /// (GraphQL over HTTP §6.4). Older clients look only at `errors`, so they get 200.
     private func answer(_ request: Request, _ context: RoostContext) async -> Response {
         let isNewer = request.headers[values: .accept].contains { $0.contains("application/graphql-response+json") }
         let type = isNewer ? "application/graphql-response+json; charset=utf-8" : "application/json; charset=utf-8"

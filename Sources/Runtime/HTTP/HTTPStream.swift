@@ -79,11 +79,11 @@ final class HTTPStream: Channel, ChannelCore {
         if isActive { pipeline.read() }
     }
 
-    /// Cancels a streamed call when the connection closes. Without this, a client that disconnects while nothing is
-    /// written would go unnoticed.
+    /// Registers a streamed call, to be cancelled when the connection closes. Otherwise the call would not notice a
+    /// disconnect until its next write.
     ///
-    /// A connection answers one request at a time, so each call replaces the previous one. Callbacks on ``closeFuture``
-    /// would accumulate instead, one for each request, until the connection closes.
+    /// A connection answers one request at a time, so only the latest call is stored. This avoids callbacks on
+    /// ``closeFuture``, which would pile up with each request.
     func serve(_ call: StreamedCall) {
         let isOpen = self.call.withLock { current in
             current = call
@@ -105,7 +105,7 @@ final class HTTPStream: Channel, ChannelCore {
     /// Signals that the client has closed its sending side. Responses can still be written.
     ///
     /// Usually the client has closed the whole connection, but only a write would reveal that. A query may write
-    /// nothing for a long time, so streamed calls are cancelled after a while.
+    /// nothing for a long time, so a streamed call is cancelled after `halfClosedLimit`.
     func endInput() {
         guard isActive else { return }
         pipeline.fireUserInboundEventTriggered(ChannelEvent.inputClosed)

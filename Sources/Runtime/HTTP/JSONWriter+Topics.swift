@@ -180,7 +180,7 @@ extension JSONWriter {
         endObject()
     }
 
-    /// Writes the position and time of a published message.
+    /// Writes the receipt of a published message, including its id, partition and offset.
     mutating func receipt(_ receipt: Receipt, _ acknowledgement: Acknowledgement) {
         beginObject()
         key("id")

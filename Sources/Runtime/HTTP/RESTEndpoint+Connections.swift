@@ -27,15 +27,15 @@ extension RESTEndpoint {
             let isOver = page.next == nil
             let next = ConnectionID(index: page.next ?? 0, generation: 0)
             place = ConnectionNumber(loop: isOver ? place.loop + 1 : place.loop, connection: next)
-            // A loop may return fewer matches than the limit after scanning many connections. Return them now: the
-            // client can continue from `next`.
+            // The loop stopped at the result limit or at its scan limit. Return the matches so far, even if the page is
+            // short. The client can continue from `next`.
             if !isOver { break }
         }
         let next = place.loop < ports.count ? place.description : nil
         return .success { $0.connections(found, next: next) }
     }
 
-    /// The first connections of all loops in the requested order. Each loop is scanned in bounded pages.
+    /// Returns the top `search.limit` connections across all loops, sorted by `order`. Scans each loop page by page.
     private func firstConnections(
         _ search: ConnectionSearch, by order: ConnectionSearch.Order, of ports: [FrontPort]
     ) async -> [ConnectionDescription] {

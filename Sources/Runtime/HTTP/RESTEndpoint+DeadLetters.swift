@@ -88,8 +88,7 @@ extension RESTEndpoint {
 
     /// The command that publishes a dead letter's message again.
     ///
-    /// - Parameter deduplicates: whether to set a message id, so that retrying after a failure publishes the message
-    ///   once.
+    /// - Parameter deduplicates: whether to set a message id, so that a retry cannot publish the message twice.
     private static func publish(_ letter: Sequenced, deduplicates: Bool) throws -> Command {
         guard let message = letter.record.message, let view = try? JSONView(parsing: message.payload),
             let topic = view["topic"]?.string, let data = view["data"]

@@ -38,8 +38,8 @@ extension RESTEndpoint {
         return .success(.created) { $0.schedule(created, at: settings.clock().wall) }
     }
 
-    /// Replaces a schedule. The replacement gets a new id, because a removed id stays removed on every node, and a
-    /// pending run of the old schedule must not count as a run of the new one.
+    /// Replaces a schedule. The replacement gets a new id for two reasons: a removed id can never be reused, and a
+    /// pending run of the old schedule must not count for the new schedule.
     func changeSchedule(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         let body = try RequestReading.object(try await read(request, of: principal))

@@ -24,7 +24,7 @@ extension RESTEndpoint {
             var reply: Reply? = first
             while let next = reply {
                 try await writer.write(ByteBuffer(bytes: Self.lines(of: next)))
-                // A trace does not end by itself, and a node waits for open responses before it stops.
+                // End the trace when the node is stopping. Otherwise this open response would delay the shutdown.
                 if next.isLast || gate.isClosed { break }
                 call.more()
                 reply = await call.next()

@@ -403,8 +403,8 @@ struct RESTEndpoint: Sendable {
             host: request.head.authority)
     }
 
-    /// Reads a request's body. It takes a principal so that only authenticated clients can make the node buffer large
-    /// bodies.
+    /// Reads a request's body. The unused principal forces callers to authenticate first, so unauthenticated clients
+    /// cannot make the node buffer large bodies.
     func read(_ request: Request, of _: Principal) async throws -> [UInt8] {
         try await read(request, upTo: settings.messageLimit + FrontSettings.envelopeLimit)
     }

@@ -3,8 +3,8 @@ import HummingbirdCore
 import Model
 import Synchronization
 
-/// The rate limit for the HTTP requests of one connection. It is the same as for a WebSocket, but requests over the
-/// limit are refused instead of delayed: the client waits for a response and can retry.
+/// The rate limit for the HTTP requests of one connection. A WebSocket has the same limit and delays excess requests.
+/// HTTP refuses them instead, because the client is waiting for a response and can retry.
 final class RequestBudget: Sendable {
     private let bucket: Mutex<TokenBucket>
 

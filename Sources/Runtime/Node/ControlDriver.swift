@@ -39,8 +39,8 @@ package final class ControlDriver: Sendable {
     private let inbox = Mutex(Inbox())
     private let confirmations = Mutex<[UInt64: @Sendable () -> Void]>([:])
     private let core: NIOLoopBoundBox<Core>
-    /// Whether requests are refused. An event loop that has shut down would drop them, and the caller would wait
-    /// forever.
+    /// Set by ``end()``. Later requests are refused, because a stopped event loop would drop them and leave the caller
+    /// waiting forever.
     private let hasEnded = Mutex(false)
 
     private struct Inbox {
@@ -67,7 +67,8 @@ package final class ControlDriver: Sendable {
             inputs.append(.sequenced(records))
         }
 
-        /// Requests a wakeup if there is a reason for one. Returns whether the caller must wake the loop.
+        /// Requests a wakeup if `isUrgent` is true and no wakeup is pending. Returns whether the caller must wake the
+        /// loop.
         mutating func requestWake(if isUrgent: Bool = true) -> Bool {
             guard isUrgent, !isWakeRequested else { return false }
             isWakeRequested = true

@@ -27,8 +27,8 @@ extension Engine {
         return .success(ledger.read { $0.registry.forgottenCount })
     }
 
-    /// Purges the names if too many have accumulated, once all members are up and can read the purge record. A purge
-    /// requested by an operator does not wait for members that are down.
+    /// Purges the names of deleted topics automatically once there are too many. Unlike an operator's purge, this runs
+    /// only if all members are up and support purge records.
     func forgetManyDeletedNames() async {
         let isDue = ledger.read { !$0.registry.isPurged && $0.registry.deletedCount >= Self.deletedNameLimit }
         guard isDue, ledger.trouble == nil else { return }

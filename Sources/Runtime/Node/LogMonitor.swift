@@ -34,9 +34,9 @@ final class LogMonitor: Sendable {
         case .durable(let sequence, let isAwaited):
             let isReplicationAwaited = loops.reportDurable(through: sequence)
             control?.synced(through: sequence, isAwaited: isAwaited)
-            // A client may republish a message and wait for replication, although the original publish did not. The
-            // client's loop checks for a sync after it starts waiting, and this line checks for waiting loops after a
-            // sync. So at least one of the two checks sees the other event.
+            // A loop can be waiting for replication even if `isAwaited` is false: a client may publish a duplicate and
+            // ask for `replicated`. No wakeup is lost, because both sides check. The loop checks for a sync after it
+            // starts waiting, and this line checks for waiting loops after a sync.
             if isReplicationAwaited { control?.wakeForPendingSync() }
         case .stalled(let error):
             logger.error("the disk cannot be written: publishes are refused", metadata: ["error": "\(error)"])

@@ -62,8 +62,8 @@ package protocol NodeServices: Sendable {
     ///   smaller side of a network partition.
     func forget(_ member: String, isForced: Bool, user: String) async -> Result<RemovedMember, Refusal>
 
-    /// Replaces the names of deleted topics with fingerprints, on every node and also for topics that are deleted
-    /// later. Returns how many names are replaced.
+    /// Makes every node keep only fingerprints of the names of deleted topics. This also applies to topics that are
+    /// deleted later. Returns how many names have been replaced.
     func forgetDeletedNames(user: String) async -> Result<Int, Refusal>
 
     /// Publishes an action of a user to `$audit`. Failures are logged.

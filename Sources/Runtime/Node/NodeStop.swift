@@ -13,8 +13,8 @@ struct NodeStop {
 
     /// How long to wait for pending HTTP responses. Longer than the timeout of `stored` and `replicated`.
     private static let answerLimit: Duration = .seconds(6)
-    /// How long to wait for acknowledgements from group members on other nodes. Another node delivers the remaining
-    /// messages again.
+    /// How long to wait for acknowledgements from group members on other nodes. After that, another node redelivers the
+    /// unacknowledged messages.
     private static let groupLimit: Duration = .seconds(2)
 
     /// Moves the clients to other nodes, finishes pending responses, waits for peers to receive everything, and closes
@@ -41,8 +41,8 @@ struct NodeStop {
         }
     }
 
-    /// Moves all clients to other nodes within `window`, and waits until they have disconnected. Then writes the
-    /// progress of the queue groups, so that the node that takes them over repeats no acknowledged message.
+    /// Moves all clients to other nodes within `window`, and waits until they have disconnected. Then saves the
+    /// progress of the queue groups, so that the next node does not redeliver acknowledged messages.
     static func drain(_ front: Front, _ engine: Engine, window: Duration) async {
         let nodes = await engine.clusterStatus().alternativeAddresses
         // If there is no other node, disconnect the clients at once.

@@ -114,7 +114,7 @@ package final class SharedLedger: Sendable {
         state.withLock { $0.closed == nil && $0.takesDeletions } ? nil : trouble
     }
 
-    /// Empties a loop's mailbox and returns the initial state for its shard, in one step.
+    /// Atomically empties a loop's mailbox and returns the initial state for its shard.
     func start(_ loop: Int, of loops: Int) -> LoopStart {
         state.withLock { state in
             _ = state.mailboxes.drain(loop)
@@ -168,8 +168,8 @@ package final class LoopLedger: Ledger, Sendable {
     package func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
         if let trouble = shared.trouble { return drafts.map { _ in .failure(.unavailable(trouble)) } }
         let now = shared.now
-        // If no publisher is waiting for a sync, wake the log thread after the deliveries. On a busy core, that thread
-        // would delay them.
+        // If no publisher is waiting for a sync, deliver the messages before waking the log thread. On a busy core, the
+        // log thread would delay the deliveries.
         let isSyncDeferred = !drafts.contains { $0.isAwaited }
         if isSyncDeferred { mustWakeLog.store(true, ordering: .relaxed) }
         return shared.sequence(from: loop, defersWakeup: isSyncDeferred) { sequencer, batch in
@@ -182,7 +182,8 @@ package final class LoopLedger: Ledger, Sendable {
 
     package func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal> {
         if let trouble = shared.trouble { return .failure(.unavailable(trouble)) }
-        // Clients compare names by code points, so the creator must not choose an unusual spelling for everybody.
+        // Require NFC. Clients compare names by code points, so an equivalent but unnormalized name would not match
+        // theirs.
         guard topic.source != nil || UserName.isComposed(topic.name.text) else {
             return .failure(.invalidMessage("the name of a new topic must be in Unicode's normal form C (NFC)"))
         }

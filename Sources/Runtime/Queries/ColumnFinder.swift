@@ -1,13 +1,13 @@
 import Broker
 import Model
 
-/// Finds the columns that a statement uses, and adds them to its topics.
+/// Finds the message fields that a statement uses, and declares them as columns of the topics' tables.
 ///
-/// SQLite must know a topic's columns before it parses a statement, but only SQLite knows which names the statement
-/// defines itself. So each topic starts with the fields of its recent messages as columns. If SQLite reports a missing
-/// column, this type searches all messages for it, and refuses the query if no message has it.
+/// SQLite needs a table's columns before it can parse a statement. But only SQLite can tell whether a name is a field
+/// or is defined in the statement, like an alias. So names are first looked up in recent messages. If SQLite then
+/// reports a missing column, all messages are searched for it. If no message has the field, the query is refused.
 struct ColumnFinder {
-    /// The maximum number of fields in an error message, and the maximum length of a name that is compared with others.
+    /// Limits for error messages: how many fields are listed, and the longest name for which a correction is suggested.
     private static let listed = 12
     private static let longestName = 100
 
@@ -110,7 +110,7 @@ struct ColumnFinder {
         guard let wanted = missing.first(where: { name == $0.path || name.hasSuffix("." + $0.path) }) else {
             throw .refusal(.queryWrong("no such column: \(name)"))
         }
-        // In the same scan, search for all other names that must be fields.
+        // Use the same scan for the other missing names, except those that could be aliases or subquery columns.
         let names = missing.filter { $0 == wanted || !$0.mayBeOther }
         missing.removeAll { names.contains($0) }
         for owner in Set(names.flatMap { owners(of: $0) }).sorted() {

@@ -4,7 +4,8 @@ import JSON
 /// the other table.
 struct LookupIndex {
     private var rows: [MessageRow] = []
-    /// The first row of each hash, and for each row the next row with the same hash; −1 for none.
+    /// Hash chains. `firsts` maps a hash to its first row. `nexts` maps a row to the next row with the same hash, or
+    /// −1.
     private var firsts: [Int: Int32] = [:]
     private var nexts: [Int32] = []
 

@@ -39,7 +39,8 @@ final class QueryDatabase {
             let name = SQLStatement.quote(topic.definition.name.text)
             try run("CREATE VIRTUAL TABLE temp.\(name) USING \(TopicModule.name)(\(number))")
         }
-        // SQLite declares these tables at their first use, which the authorizer would forbid in the statement itself.
+        // Use these tables once before installing the authorizer. SQLite declares them on first use, and the authorizer
+        // would reject the declaration.
         try run("SELECT 1 FROM json_each(0), json_tree(0) LIMIT 0")
         sqlite3_set_authorizer(
             handle,
@@ -50,9 +51,8 @@ final class QueryDatabase {
             }, Unmanaged.passUnretained(self).toOpaque())
     }
 
-    /// SQLite's in-memory file system. Temporary tables and sort data are stored in it as files, because SQLite sorts
-    /// files in blocks of 1 MiB (vdbesort.c). Data that is not in a file is sorted in a single step that cannot be
-    /// interrupted.
+    /// SQLite's in-memory file system, used for temporary tables and sort data. It makes sorts interruptible: SQLite
+    /// sorts files in blocks of 1 MiB (vdbesort.c), but sorts other data in a single step.
     private static let fileSystem = "memdb"
 
     /// The authorizer: allows statements to read the query's topics and JSON, and to call known functions.
@@ -63,7 +63,8 @@ final class QueryDatabase {
         case SQLITE_SELECT, SQLITE_RECURSIVE: return true
         case SQLITE_READ:
             let table = first.map { String(cString: $0) } ?? ""
-            // No column: the statement only counts the rows of a table, which is given by its alias.
+            // An empty column name means that the statement only counts rows. `table` may then be an alias, so it
+            // cannot be checked.
             if second.map({ $0.pointee == 0 }) ?? true { return true }
             let isTopic = schema.map { String(cString: $0) } == "temp" && !table.hasPrefix("sqlite_")
             if isTopic || table == "json_each" || table == "json_tree" { return true }

@@ -95,7 +95,7 @@ enum QueryFunctions {
     /// The character index at which `part` first occurs, counted from 1; 0 if it does not occur.
     private static func place(of part: UnsafeBufferPointer<UInt8>, in whole: UnsafeBufferPointer<UInt8>) -> Int {
         guard let first = part.first else { return 1 }
-        // A part that begins in the middle of a character is only found at the start.
+        // If `part` starts with a UTF-8 continuation byte, it can match only at the start of `whole`.
         if isContinuation(first) { return whole.starts(with: part) ? 1 : 0 }
         let found = roost_find(whole.baseAddress, whole.count, part.baseAddress, part.count)
         guard found > 0 else { return found + 1 }
@@ -270,8 +270,8 @@ struct TextPattern {
         return value < 0x80 || value & 0xFFFF_F800 == 0xD800 || value & 0xFFFF_FFFE == 0xFFFE ? 0xFFFD : value
     }
 
-    /// Whether the pattern matches the whole text. If a part after a `%` does not match, only the last `%` is extended.
-    /// This limits the steps to the product of both lengths.
+    /// Whether the pattern matches the whole text. On a mismatch, it backtracks only to the most recent `%`, so it
+    /// takes at most pattern length × text length steps.
     ///
     /// - Parameter mayContinue: called regularly with the work since the last call. If it returns false, the result is
     ///   nil.
@@ -353,8 +353,8 @@ struct TextPattern {
         (0x41...0x5A).contains(character) ? character | 0x20 : character
     }
 
-    /// Parses a set up to its `]`, with ranges such as `a-z`, and negated after `^`. A set without a closing `]`
-    /// matches nothing.
+    /// Whether the character is in the `[…]` set at `place`. Supports ranges such as `a-z` and negation with `^`. A set
+    /// without a closing `]` matches nothing.
     private func isInSet(_ character: UInt32, _ place: inout Int) -> Bool {
         var next = Self.character(pattern, &place)
         let isInverted = next == 0x5E

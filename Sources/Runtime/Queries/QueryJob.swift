@@ -177,7 +177,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return plan
     }
 
-    /// Only the part of a column name beyond this length counts towards the size of a chunk.
+    /// The number of bytes of each column name that do not count towards the size of a chunk.
     private static let uncountedNameBytes = 32
 
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }
@@ -191,7 +191,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             guard count > remembered.counts[row] ?? 0 else { return }
         }
         rows.append(row)
-        // Some protocols repeat the column names in every row.
+        // Count long column names too, because some protocols repeat them in every row.
         bytes += plan.columns.reduce(size) { $0 + max(0, $1.name.utf8.count - Self.uncountedNameBytes) }
         guardian.figures.rows += 1
     }

@@ -8,7 +8,7 @@ final class QueryPlan {
     let tables: [TopicTable]
     let cursor: QueryCursor
     let columns: [QueryColumn]
-    /// Whether each row is one message. The statement then has extra columns with the message's position.
+    /// Whether each result row comes from exactly one message. If so, the statement also selects `originColumns`.
     let hasOrigin: Bool
     /// Whether new messages can be evaluated without the earlier ones.
     let isIncremental: Bool
@@ -122,7 +122,7 @@ final class QueryPlan {
         var columns: [QueryColumn] = []
         var taken: Set<String> = []
         var counts: [String: Int] = [:]
-        /// The keys of the messages in earlier columns.
+        /// The field names used by earlier columns that hold whole messages.
         var keys: Set<String> = []
         for (name, origin) in zip(names, origins) {
             let column = origin.map { tables[$0.table].columns[$0.column] }
@@ -131,7 +131,7 @@ final class QueryPlan {
                     columns.append(QueryColumn(name: name, role: .key))
                 } else {
                     columns.append(QueryColumn(name: name, role: .message, taken: keys))
-                    // If the message is the only other column, its keys keep their names.
+                    // Names cannot collide if the only columns are one key and one message.
                     if names.count > 2 {
                         keys.formUnion(try tables[origin.table].fields(ofNewest: TopicTable.sample).messages.keys)
                     }
@@ -157,7 +157,8 @@ final class QueryPlan {
     /// A value of the result. Restores its original type if SQLite lost it while sorting.
     private func value(_ column: Int) -> QueryValue {
         let value = cursor.value(column)
-        // In a compound query, the values of a column can come from different topics, except for whole messages.
+        // In a compound query such as `UNION`, a plain column can mix values from several topics, so its type cannot be
+        // restored.
         guard let origin = origins[column], !isCompound || columns[column].role != .plain else { return value }
         let table = tables[origin.table]
         let restored = table.kinds[origin.column].restored(value)

@@ -10,8 +10,8 @@ package struct QuerySettings: Sendable {
     /// The maximum number of active queries on the node, including those that wait for their client or for messages.
     /// Default 64.
     package var queries = 64
-    /// The maximum number of active queries per user, or per address for clients without a user: a quarter of the
-    /// node's limit, but at least as many as one connection can run.
+    /// The maximum number of active queries per user. Anonymous clients are counted by address. The limit is a quarter
+    /// of the node's limit, but at least 4, which is what one connection can run.
     var queriesPerUser: Int { max(4, queries / 4) }
     /// The number of queries that run at the same time. The others wait for their turn. Default 2.
     package var turns = 2

@@ -9,9 +9,9 @@ final class QueryThreads: Sendable {
     private static let limit = 64
     /// How long an idle thread waits for work before it ends, in seconds.
     private static let timeout = 10.0
-    /// The stack size in bytes. SQLite recurses for some parts of a statement without a limit, for example for the rows
-    /// of a `VALUES` with a window function: it uses 0.5 KiB of stack for every 4 bytes of text. This size allows 1 KiB
-    /// for each byte of the longest statement. The system only allocates the pages that are used.
+    /// The stack size in bytes: 1 KiB for each byte of the longest allowed statement. SQLite recurses without a limit
+    /// on some statements. For example, `VALUES` with a window function uses 0.5 KiB of stack for every 4 bytes of
+    /// text. The system allocates only the pages that are used.
     private static let stackSize = SQLStatement.limit * 1_024
 
     private struct State {
@@ -55,7 +55,7 @@ final class QueryThreads: Sendable {
         }
         while isIdle, signal.wait(timeout: .now() + Self.timeout) == .timedOut {
             let isOver = state.withLock { state in
-                // If no thread counts as idle, a signal for this thread is on its way.
+                // If `idle` is 0, work was just assigned to this thread. Keep waiting for the signal.
                 guard state.idle > 0 else { return false }
                 state.idle -= 1
                 state.count -= 1

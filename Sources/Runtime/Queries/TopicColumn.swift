@@ -29,7 +29,7 @@ enum TopicColumn: Equatable {
         ("__valuesize", .valueSize),
     ]
 
-    /// Whether the column is this field, even if it can also be found under other names.
+    /// Whether the column reads the field at `path`. Alternative spellings of the path are ignored.
     func isField(_ path: FieldPath) -> Bool {
         if case .field(let paths) = self { paths.last == path } else { false }
     }
@@ -71,8 +71,8 @@ enum ColumnValue {
 
     init(_ text: String) { self = .text(Array(text.utf8)[...]) }
 
-    /// A hash that is equal for values that SQLite considers equal, even if their types differ; nil for NULL, which
-    /// equals nothing.
+    /// The hash for lookup indexes. Values that SQLite considers equal have the same hash, even if their types differ.
+    /// Nil for NULL, which equals nothing.
     var hash: Int? {
         switch self {
         case .null: return nil
@@ -176,7 +176,8 @@ struct ColumnKinds: OptionSet {
         }
     }
 
-    /// Restores the type of a value that SQLite has sorted, if the column's kinds allow only one type.
+    /// Restores a value's original type after SQLite has sorted it. Leaves the value unchanged if the type is
+    /// ambiguous.
     func restored(_ value: QueryValue) -> QueryValue {
         switch value {
         case .integer(let integer) where (integer == 0 || integer == 1) && contains(.bools) && !contains(.bits):

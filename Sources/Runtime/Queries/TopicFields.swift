@@ -10,7 +10,7 @@ struct TopicFields {
     enum Finding {
         /// An existing column with its name.
         case column(TopicColumn, name: String)
-        /// A column that no known message has, but that a message could have.
+        /// A field that has not been seen in any message, but may exist.
         case possible(TopicColumn, name: String)
         /// Several fields whose names differ only in case.
         case several([String])
@@ -27,7 +27,7 @@ struct TopicFields {
 
     mutating func read(_ row: MessageRow) {
         if let view = try? JSONView(parsing: row.payload) { messages.read(view) }
-        // A key that is not JSON has no fields, like a number.
+        // Treat a key that is not JSON as a scalar, which has no fields.
         if let key = row.key, let view = (try? JSONView(parsing: key)) ?? Self.text { keys.read(view) }
     }
 
@@ -42,8 +42,7 @@ struct TopicFields {
         switch facet.foldedSQLName {
         case "_value": return finding(messages, path.steps.dropFirst(), prefix: "_value") { .field($0) }
         case "_key":
-            // If messages are known, but none has a key, keys have no fields. If no message is known, any field is
-            // possible.
+            // Messages were searched and none had a key, so the key field cannot exist.
             if keys.count == 0, messages.count > 0, !isCutOff { return .nothing }
             return finding(keys, path.steps.dropFirst(), prefix: "_key") { .keyField($0) }
         default: return finding(messages, path.steps[...], prefix: nil) { .field($0) }
@@ -60,7 +59,8 @@ struct TopicFields {
         }
         switch catalog.find(steps) {
         case .field(let path):
-            // Messages that were not read may have the field exactly as it is written in the statement.
+            // The match may differ in case. Try the statement's exact spelling first, because messages outside the
+            // sample may use it.
             let written = FieldPath(
                 steps.map { step in
                     if case .likeMember(let key) = step { .member(key) } else { step }

@@ -5,8 +5,8 @@ import Model
 
 /// The SQLite module for virtual tables (sqlite.org/vtab.html). Each table is a topic.
 ///
-/// A query plan is a number. Its lowest bits say which arguments SQLite passes, in the order of the flags. Bits 8 and
-/// above hold the column to look up.
+/// A query plan is encoded as an integer. The low bits are the flags `looksUp`, `hasFrom` and `hasUntil`. SQLite passes
+/// one argument for each flag that is set, in that order. Bits 8 and above hold the column to look up.
 enum TopicModule {
     static let name = "topic"
     private static let looksUp: CInt = 1
@@ -106,7 +106,8 @@ enum TopicModule {
 
     // MARK: Plans
 
-    /// Chooses a plan: look up a column that a join compares, or scan a time range. Rows come in time order.
+    /// Chooses how to read the topic: by index lookup on a join column, or by scanning a time range. Rows come in time
+    /// order.
     private static func plan(
         _ table: UnsafeMutablePointer<sqlite3_vtab>, _ info: UnsafeMutablePointer<sqlite3_index_info>
     ) -> CInt {
@@ -116,7 +117,8 @@ enum TopicModule {
         if let (place, column) = lookup(info, topic) {
             info.pointee.aConstraintUsage[place].argvIndex = 1
             info.pointee.idxNum = looksUp | column << 8
-            // The index is built once and used often, but a large topic needs more memory for it.
+            // Lookups are cheap, because the index is built only once. The cost still grows with the topic's size, to
+            // reflect the index's memory.
             info.pointee.estimatedCost = 10 + rows * rows.squareRoot() / 1_000
             info.pointee.estimatedRows = sqlite3_int64(max(1, rows / 1_000))
             return SQLITE_OK

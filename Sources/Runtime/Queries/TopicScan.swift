@@ -122,7 +122,7 @@ struct TopicScan {
         if bytes[slices.payload].elementsEqual("null".utf8) { return false }
         guard let viewer else { return true }
         var reader = ByteReader(Array(bytes[range])[...])
-        // A row with unreadable permissions is visible only to users who may read everything.
+        // If the row's list of readers cannot be decoded, only users who may read all rows see the row.
         guard let row = try? RowVersion.decode(from: &reader) else { return false }
         return row.readers?.include(viewer) ?? true
     }

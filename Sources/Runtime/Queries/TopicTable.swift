@@ -29,7 +29,7 @@ final class TopicTable {
     /// pass.
     var base = Cursor()
     var through: UInt64
-    /// The position up to which a live query has read.
+    /// The cursor up to which a live query has read.
     var reached = Cursor()
     private(set) var total = 0
     private(set) var wantsEverything = true

@@ -140,8 +140,7 @@ final class ScheduleRunner: Sendable {
         return Outcome(refusal: refusal)
     }
 
-    /// Publishes the result of a run to `$schedules`. It has the same message id as the run, so it is published only
-    /// once.
+    /// Publishes the result of a run to `$schedules`. The message id identifies the run, so duplicates are dropped.
     private func publishResult(_ firing: Scheduler.Firing, _ outcome: Outcome, on port: FrontPort) async {
         guard let topic = try? TopicName(Self.topic) else { preconditionFailure("\(Self.topic) is a topic's name") }
         let system = Principal(user: Self.publisher, roles: [AccessPolicy.admin])
@@ -150,7 +149,7 @@ final class ScheduleRunner: Sendable {
                 name: topic, retention: Retention(messages: 100_000, seconds: 7 * 86_400),
                 permission: PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read]))
             let reply = await port.perform(.createTopic(create), as: system)
-            // Another firing may have created the topic at the same time.
+            // Another scheduled run may have created the topic at the same time.
             if case .refused(let refusal) = reply, refusal != .topicExists(topic) { return report(refusal) }
         }
         let publish = Command.Publish(

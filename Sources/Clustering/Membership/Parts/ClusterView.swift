@@ -61,7 +61,8 @@ package struct ClusterView: Sendable {
         return .stored(previous: known)
     }
 
-    /// Changes this node's own record, so that it is newer than any record with `incarnation`.
+    /// Sets this node's state, and raises its incarnation above `incarnation`, so that the new record overrides earlier
+    /// reports.
     package mutating func updateLocal(after incarnation: UInt64, state: MemberState) {
         local = local.with(incarnation: min(incarnation + 1, GossipPacket.maximumIncarnation), state: state)
         queue.enqueue(local.id)
@@ -106,8 +107,8 @@ package struct ClusterView: Sendable {
     /// Drops the unsent changes. Used when this node is alone, because a returning member gets the whole list anyway.
     package mutating func dropUnsentChanges() { queue = GossipQueue() }
 
-    /// Encodes a packet and piggybacks unsent changes on it. If the recipient is not considered alive, the first update
-    /// says so.
+    /// Encodes a packet and piggybacks unsent changes on it. If the recipient's state is not `alive`, the packet starts
+    /// with this node's record of the recipient.
     ///
     /// This way, a suspected member learns of the suspicion from the next ping (Lifeguard §4.3, buddy system).
     package mutating func packet(_ body: GossipPacket.Body, to node: NodeID, boot: Boot) -> [UInt8] {

@@ -47,7 +47,7 @@ package struct RelayedPings: Sendable {
         pings.firstIndex { $0.number == number && $0.target == node }.map { pings.remove(at: $0) }
     }
 
-    /// Returns the pings that have timed out since the last call, and discards expired pings.
+    /// Returns the pings whose requester must now be sent a nack. Also discards expired pings.
     package mutating func unanswered(at now: MonotonicTime) -> [Ping] {
         var unanswered: [Ping] = []
         for index in pings.indices {

@@ -64,8 +64,7 @@ package struct Seeds: Sendable {
         return due
     }
 
-    /// The addresses to report because this node has found no peer for a long time; empty if there is nothing to report
-    /// now.
+    /// The seed addresses to list in a warning that this node has found no peer. Empty if no warning is due.
     package mutating func isolation(at now: MonotonicTime, members: MemberList) -> [HostPort] {
         guard isolatedAt <= now, members.members.isEmpty else { return [] }
         isolatedAt = now + settings.isolationReportInterval

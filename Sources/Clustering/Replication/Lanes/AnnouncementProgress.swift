@@ -11,7 +11,7 @@ package struct AnnouncementProgress {
     /// The frame that contains this node's newest interest; nil until it is sent.
     private var interestFrame: UInt64?
     private var lastWholeInterest: MonotonicTime?
-    /// The version of this node's interest that the peer uses to forward messages.
+    /// The newest version of this node's interest that the peer has confirmed.
     package private(set) var confirmedInterest: UInt64 = 0
     private var presence = Presence()
     /// When this node last sent its clock reading to the peer.
@@ -71,8 +71,9 @@ package struct AnnouncementProgress {
         }
     }
 
-    /// Compares the versions that the peer reports. If the peer considered this node dead, it has dropped the
-    /// announcements. In that case, they are queued again, at most once per `interval`.
+    /// Checks which versions of this node's interest and presence the peer has. Version 0 means that the peer dropped
+    /// them, for example because it considered this node dead. They are then resent in full, at most once per
+    /// `interval`.
     package mutating func compare(
         interest: UInt64, presence theirs: UInt64?, in window: SendWindow, interval: Duration, at now: MonotonicTime
     ) {
@@ -147,7 +148,7 @@ package struct AnnouncementProgress {
     /// Notes that the peer has received a version of this node's presence.
     package mutating func received(presence version: UInt64) { presence.received = version }
 
-    /// Notes that the peer uses a version of this node's interest to forward messages.
+    /// Records that the peer has confirmed this version of this node's interest.
     package mutating func confirmed(interest version: UInt64) { confirmedInterest = max(confirmedInterest, version) }
 }
 

@@ -1,7 +1,9 @@
 import Model
 
-/// Compares the digest in a peer's pulses (heartbeats) with this node's digest. The digest is a hash of the journals
-/// that no peer pushes.
+/// Compares the digest in a peer's pulses (heartbeats) with this node's digest.
+///
+/// The digest is a hash of the last synced positions in journals whose origin has stopped pushing, such as those of
+/// ended runs. If the digests differ, one of the nodes may need to pull records.
 package struct DigestComparison {
     /// When the peer's digest last matched this node's; nil if the peer's latest digest differs.
     package private(set) var lastEqual: MonotonicTime?

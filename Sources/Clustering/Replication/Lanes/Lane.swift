@@ -50,13 +50,14 @@ struct Lane {
     /// How long the lane has been silent, inbound or outbound, whichever is longer.
     func silence(at now: MonotonicTime) -> Duration { max(now - lastHeard, window.silence(at: now)) }
 
-    /// Whether the peer has had nothing to acknowledge for this long.
+    /// Whether the peer is reachable, no control item or announcement is queued, and no frame has been in flight for
+    /// `time`.
     func isIdle(for time: Duration, at now: MonotonicTime) -> Bool {
         isReachable && control.isEmpty && !told.isPending && window.isIdle(for: time, at: now)
     }
 
-    /// Whether the connection must be replaced, because one direction has been silent for `interval` and at least that
-    /// much time has passed since the last attempt.
+    /// Whether to reconnect, because one direction has been silent for `interval`. Attempts are at least `interval`
+    /// apart.
     func needsConnection(after interval: Duration, at now: MonotonicTime) -> Bool {
         isReachable && now - lastReconnect >= interval && silence(at: now) >= interval
     }
@@ -64,10 +65,10 @@ struct Lane {
     /// Notes that a new connection is being opened.
     mutating func reconnected(at now: MonotonicTime) { lastReconnect = now }
 
-    /// Whether to send a pulse now, because the last one was `interval` ago. If so, the pulse counts as sent.
+    /// Returns whether a pulse is due, and if so, marks it as sent.
     ///
-    /// Other frames do not replace it. Only a pulse tells the peer that this node lacks its announcements, or records
-    /// of a third node.
+    /// Pulses are sent even on a busy lane. Only a pulse tells the peer that this node is missing the peer's
+    /// announcements or a third node's records.
     mutating func takePulse(after interval: Duration, at now: MonotonicTime) -> Bool {
         guard now - lastPulse >= interval else { return false }
         lastPulse = now
@@ -117,8 +118,8 @@ struct Lane {
         control += LaneItem.start(vector, epoch: epoch, to: peer)
     }
 
-    /// Whether there is room for more queued items. If not, this node pulls nothing more over the lane, and drops the
-    /// peer's interest when it changes.
+    /// Whether the `control` queue has room. While it is full, this node starts no pulls over the lane. It also cannot
+    /// confirm interest changes, so it drops the peer's interest, which the peer later resends.
     func acceptsItems(_ settings: ReplicationSettings) -> Bool { control.count < settings.maximumControlItems }
 
     /// How many bytes may be sent now.
@@ -126,8 +127,8 @@ struct Lane {
         push.isOutdated ? 0 : window.room(bytes: settings.windowBytes, frames: settings.maximumUnsyncedFrames)
     }
 
-    /// Fills the next frame with queued items, then peer messages, then items that were read for the peer, then this
-    /// node's records.
+    /// Fills the next frame in order of priority: control items, peer messages, items read from the log or a ring
+    /// buffer, and this node's newest records.
     mutating func fill(_ body: inout FrameBody, from tail: RecordTail) {
         var taken = 0
         for item in control {

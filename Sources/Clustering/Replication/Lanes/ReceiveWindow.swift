@@ -15,8 +15,8 @@ package struct ReceiveWindow {
         let number: UInt64
         /// The local sequence number that must be synced.
         let sequence: UInt64
-        /// The last refused position in each slot. The peer sends these records again, because earlier ones are
-        /// missing. The frame is durable only after they are synced.
+        /// For each slot, the last position in this frame that was refused because earlier records are missing. The
+        /// frame becomes durable only after the peer has resent the refused records and this node has synced them.
         let early: [Slot: UInt64]
     }
 

@@ -17,7 +17,7 @@ package struct RecordPush {
     }
 
     private var source = Source.unstarted
-    /// The last position in each slot that the peer has or was sent.
+    /// For each slot, the last position that the peer already has or that is on its way to the peer.
     private var after = [UInt64](repeating: 0, count: Slot.count)
     /// All of this node's records up to this local sequence number were sent.
     package private(set) var through: UInt64 = 0
@@ -27,11 +27,11 @@ package struct RecordPush {
     private var preparedThrough: UInt64 = 0
     /// How many reads were running when the push restarted. Their results are ignored.
     private var staleReads = 0
-    /// Whether the reads so far have skipped superseded records and have not yet reached the end of the log.
+    /// Whether this pass over the log has skipped records that are no longer retained. Reset at the end of the log.
     private var leavesOut = false
     /// When to retry reading damaged records from the log.
     private var heldUpUntil = MonotonicTime.zero
-    /// The last sent offset of each memory topic, until it is sent as a high watermark.
+    /// The last offset sent in each memory topic. An entry is removed once it is announced as a high watermark.
     private var highWatermarks: [TopicName: HighWatermark] = [:]
     /// Whether records of memory topics may have been evicted before they were sent.
     private var hasPassedOver = false
@@ -43,8 +43,8 @@ package struct RecordPush {
     /// Whether items that were read are waiting to be sent.
     package var hasPrepared: Bool { !prepared.isEmpty }
 
-    /// Starts after the positions that a peer reports. Sends from memory if everything that the peer lacks is there,
-    /// otherwise from the log.
+    /// Starts or restarts the push after the positions that the peer has reported. Records come from memory if all the
+    /// missing ones are still there, and from the log otherwise.
     ///
     /// - Returns: the local sequence number up to which the peer has this node's records.
     package mutating func start(from vector: VersionVector, of own: Origin, tail: RecordTail) -> UInt64 {
@@ -54,7 +54,8 @@ package struct RecordPush {
         after = positions.isEmpty ? [UInt64](repeating: 0, count: Slot.count) : positions
         preparedThrough = 0
         leavesOut = false
-        // Messages of memory topics that were not sent yet may be in neither the log nor memory.
+        // Unsent messages of memory topics may already have been evicted from the tail, and the log cannot supply them.
+        // Send all high watermarks, so that the peer can detect the gaps.
         hasPassedOver = true
         if zip(after, tail.positionsBefore).allSatisfy({ $0 >= $1 }) {
             source = .tail(index: tail.base)
@@ -80,7 +81,7 @@ package struct RecordPush {
 
     /// Fills a frame with the items that were read, and then with this node's records from memory.
     ///
-    /// - Returns: whether all of this node's records up to ``through`` are sent and the frame is still empty.
+    /// - Returns: true if the frame stays empty because there is nothing left to send up to ``through``.
     package mutating func fill(_ body: inout FrameBody, from tail: RecordTail, interest: inout PeerInterest) -> Bool {
         while !body.isFull, let item = prepared.first {
             guard item.needs <= body.version else {
@@ -108,7 +109,8 @@ package struct RecordPush {
             hasPassedOver = true
             return false
         }
-        // Earlier items in the frame may be records from the log, and a publisher may be waiting for those.
+        // Allow a deferred sync only if the frame is still empty. Items already in it may be records from the log that
+        // a publisher is waiting for.
         var mayDeferSync = body.isEmpty && body.version >= WireVersions.deferredSyncs
         while position < tail.end, !body.isFull {
             let entry = tail[position]
@@ -135,8 +137,8 @@ package struct RecordPush {
         return body.isEmpty && !isOutdated
     }
 
-    /// Returns the high watermarks to send, for topics that the peer needs: those that have changed since the last
-    /// call, or all of them if messages may have been skipped.
+    /// Returns the high watermarks to send for the topics that the peer follows. Normally these are the ones that
+    /// changed since the last call. If messages may have been skipped, all are returned.
     package mutating func takeHighWatermarks(_ interest: inout PeerInterest, ledger: any ReplicaLedger)
         -> [HighWatermark]
     {
@@ -162,7 +164,8 @@ package struct RecordPush {
     /// Processes a part of the log. Returns false if the read started before the push restarted.
     ///
     /// - Parameters:
-    ///   - snapshot: returns the registry, which is sent first if the log no longer has all of the registry's records.
+    ///   - snapshot: returns a snapshot of the registry. It is sent first if some system records are no longer in the
+    ///     log.
     ///   - pause: how long to wait before damaged records are read again.
     package mutating func prepare(
         _ chunk: JournalChunk, snapshot: () -> [LaneItem], tail: RecordTail, pause: Duration, at now: MonotonicTime
@@ -171,8 +174,8 @@ package struct RecordPush {
         if chunk.needsSnapshot { prepared += snapshot() }
         prepared += chunk.items(beyond: &after)
         if chunk.isHeldUp { heldUpUntil = now + pause }
-        // If a superseded record was skipped, the peer is only sure to have its replacement once the push reaches the
-        // end of the log. If the skipped record counted as replicated before then, both could be lost.
+        // After skipping a superseded record, report no progress until the end of the log. Otherwise, that record could
+        // count as replicated while the peer has neither the record nor its replacement.
         leavesOut = !chunk.isAtEnd && (chunk.leavesOut || leavesOut)
         if !leavesOut { preparedThrough = chunk.next - 1 }
         // Switch to memory only at the end of the log. Only the log knows which positions no longer exist.

@@ -13,7 +13,8 @@ package struct RecordTail {
     package private(set) var coveredFrom: UInt64
     /// The local sequence number of the newest record.
     package private(set) var lastSequence: UInt64
-    /// For each slot, the position of this node's last record before the oldest record in memory.
+    /// For each slot, the last position that is no longer in memory. A peer that has not reached it must be served from
+    /// the log.
     package private(set) var positionsBefore: [UInt64]
 
     package init(limit: Int, coveredFrom: UInt64, positions: [UInt64]) {

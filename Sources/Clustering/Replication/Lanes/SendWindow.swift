@@ -13,7 +13,7 @@ package struct SendWindow {
     private var unsynced: [(sequence: UInt64, ownThrough: UInt64)] = []
     private var received: UInt64 = 0
     private var durable: UInt64 = 0
-    /// How many bytes the peer accepts in addition to those that it has received.
+    /// The peer's flow control limit: how many bytes may be in flight to it.
     package var credit: UInt64 = 64 * 1_024
     /// When `received` last advanced, or when the unacknowledged frames were last resent.
     private var lastProgress: MonotonicTime
@@ -110,8 +110,8 @@ package struct SendWindow {
         return unreceived.prefix(isProbe ? 1 : .max).map { ($0.sequence, $0.body) }
     }
 
-    /// Removes and returns the peer messages that may be returned to their senders, from frames that may not have
-    /// arrived.
+    /// Withdraws the returnable peer messages from all unacknowledged frames, so that they can go back to their
+    /// senders.
     package mutating func returnUndeliverable() -> [Envelope] {
         var returned: [Envelope] = []
         for index in unreceived.indices where !unreceived[index].returnable.isEmpty {
@@ -121,8 +121,8 @@ package struct SendWindow {
         return returned
     }
 
-    /// Sets which of this node's records the peer has synced, after the peer has reported its positions again. Frames
-    /// in flight no longer count, because the peer lacks some of the records that precede those frames.
+    /// Resets the peer's sync progress when the push restarts. Acknowledgements of frames sent before the restart no
+    /// longer advance it, because the peer may lack earlier records.
     package mutating func restart(ownDurable: UInt64) {
         unsynced = unsynced.map { ($0.sequence, 0) }
         self.ownDurable = ownDurable

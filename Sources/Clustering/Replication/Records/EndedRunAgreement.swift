@@ -16,8 +16,8 @@ package struct EndedRunAgreement {
     /// What a reachable peer has reported.
     package struct Peer {
         package let node: NodeID
-        /// Whether the peer has reported its current run and supports cursor entries for ended runs. Given such an
-        /// entry, an older version would resend messages that the client already has.
+        /// Whether the peer has reported its current run and supports cursor entries for ended runs. An older build
+        /// would misread such an entry and resend messages that the client already has.
         package let canAgree: Bool
         /// The digest on which the peer agrees with this node, and since when.
         package let agreement: (digest: UInt64, since: MonotonicTime)?

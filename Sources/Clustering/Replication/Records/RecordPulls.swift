@@ -1,7 +1,7 @@
 import Model
 
-/// Tracks which origins this node pulls, and from which peers. These are the origins that do not push their records.
-/// Each one is pulled from one peer at a time.
+/// Tracks which origins this node pulls records for, and from which peers. Pulling is needed when an origin cannot
+/// push, because its run has ended or it is unreachable. Each origin is pulled from one peer at a time.
 package struct RecordPulls {
     private struct Pull {
         let holder: NodeID

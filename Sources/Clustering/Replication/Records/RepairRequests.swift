@@ -2,8 +2,9 @@ import Model
 
 /// Recovers records that this node's log has lost to damage.
 ///
-/// It requests one range at a time from each peer, until all records have arrived or all nodes that may have them have
-/// answered. The sequencer has already counted these positions, so only the log accepts the recovered records.
+/// Each peer is asked for one range at a time. A request ends when all its records have arrived, or when every node
+/// that may have them has answered. Recovered records go directly to the log, because the sequencer would ignore them
+/// as already known.
 package struct RepairRequests {
     private var requests: [RepairRequest] = []
     /// Records that have arrived but were not passed to the log yet.

@@ -1,7 +1,8 @@
 import Model
 
-/// Finds which of this node's records are on enough nodes to count as `replicated`. This requires a majority of the
-/// intended replicas, or of the members if there are fewer.
+/// Finds which of this node's records are on enough nodes to count as `replicated`. A record must be synced on a
+/// majority of the configured replicas. If the cluster has fewer members than replicas, a majority of the members is
+/// enough.
 package struct ReplicatedCount {
     private let replicas: Int
     private let minimumMembers: Int

@@ -10,9 +10,9 @@ package struct SyncedRecords {
     private var unsynced = Deque<(sequence: UInt64, origin: Origin, slot: Slot, position: UInt64, bytes: Int)>()
     /// The approximate size of the unsynced records, in bytes.
     package private(set) var unsyncedBytes = 0
-    /// Skipped positions. They take effect when everything up to the local sequence number is synced.
+    /// Ranges of skipped positions. Each is applied to `vector` once the log is synced up to its `sequence`.
     private var absent: [(sequence: UInt64, run: AbsentRun)] = []
-    /// When the disk last synced records, or when it had none to sync.
+    /// When the disk last made progress, or when records arrived after an idle period. Used to detect a stall.
     private var lastSync = MonotonicTime.zero
 
     /// Initializes the state from the contents of the log at startup.

@@ -18,8 +18,8 @@ package struct FrameBody {
         itemLimit = Self.itemLimit(frameLimit: frameLimit)
     }
 
-    /// The maximum size of an item, in bytes. Such an item fits into a frame of `frameLimit` bytes, whatever the frame
-    /// already contains.
+    /// The maximum size of an item, in bytes. It leaves room for the header and for the items already in the frame, so
+    /// that the frame never exceeds `frameLimit`.
     package static func itemLimit(frameLimit: Int) -> Int {
         frameLimit - LaneFrame.maximumHeaderBytes - LaneFrame.targetBytes
     }

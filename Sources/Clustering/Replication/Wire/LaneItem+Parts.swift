@@ -35,8 +35,9 @@ extension LaneItem {
         }
     }
 
-    /// The first items of a session. The first part contains the peer's own newest journals, so that the peer knows
-    /// where to continue its push. The peer uses all parts to decide what to pull.
+    /// The items that start a session: this node's vector, split into parts. The first part has the positions in the
+    /// peer's own newest journals, which tell the peer where to resume pushing. The peer uses all parts to decide what
+    /// to pull.
     static func start(_ vector: VersionVector, epoch: Epoch, to peer: NodeID) -> [LaneItem] {
         let parts = vector.parts(of: wholeBytes, startingWith: peer)
         return [.start(parts[0], epoch: epoch)] + parts.dropFirst().map { .vector($0) }

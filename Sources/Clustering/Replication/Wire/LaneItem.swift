@@ -14,14 +14,14 @@ package enum LaneItem: Sendable {
     case pull(Origin, after: [UInt64])
     /// Ends a pull. If the peer still lacks records, it asks again.
     case pulled(Origin)
-    /// A hash of the journals that no peer pushes, and the versions of the receiver's interest and presence that the
-    /// sender has.
+    /// A heartbeat. `digest` is a hash of the sender's positions in journals whose origin is not pushing. `interest`
+    /// and `presence` tell the receiver which versions of its announcements the sender has.
     case pulse(digest: UInt64, interest: UInt64, presence: UInt64?)
     /// The changes that turn version `base` of the sender's interest into `version`. If `base` is 0, they replace
     /// everything.
     case interest(base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter])
-    /// Confirms that the sender now uses this version of the receiver's interest to forward messages. Contains the high
-    /// watermarks of the memory topics that it newly forwards.
+    /// Confirms this version of the receiver's interest. Contains the high watermarks of the memory topics that the
+    /// sender now starts to forward.
     case interestTaken(version: UInt64, highWatermarks: [HighWatermark])
     /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out. A count of 0
     /// means that this item continues the previous one.
@@ -42,7 +42,7 @@ package enum LaneItem: Sendable {
     /// A message from one of the sender's event loops to the receiver's event loop with this number. Only event loops
     /// can decode it.
     case peerMessage(loop: Int, [UInt8])
-    /// Requests records that the sender had and has lost.
+    /// Requests records that the sender has lost to log damage.
     case repair(AbsentRun)
     /// Ends the answer to a repair request. The sender has sent all the records that it holds in this range.
     case repaired(AbsentRun)

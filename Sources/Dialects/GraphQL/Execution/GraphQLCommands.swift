@@ -136,8 +136,8 @@ extension GraphQLResolved {
         switch reply {
         case .topics(let topics, _): self = .list(topics.map { .object(.topic($0)) })
         case .topic(let description):
-            // The command was run either for the query `topic`, which needs the whole object, or for one field of a
-            // topic in a list.
+            // This reply serves two cases: the query `topic` needs the whole description, and a topic in a list needs
+            // one field of it.
             let object = GraphQLObject.topicDescription(description)
             guard case .value(let value) = try object.detail(field) else {
                 preconditionFailure("a description has all its fields")

@@ -61,7 +61,7 @@ indirect enum GraphQLResolved: Sendable {
 /// Where a field's value comes from.
 enum GraphQLSource {
     case value(GraphQLResolved)
-    /// The reply to a command. If `isOfObject` is true, all fields of the object share one reply.
+    /// The value comes from the reply to a command. If `isOfObject` is true, all fields of the object share one reply.
     case ask(Command, isOfObject: Bool = false)
 }
 

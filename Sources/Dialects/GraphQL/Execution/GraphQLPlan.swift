@@ -47,8 +47,8 @@ struct GraphQLPlan: Sendable {
     let limits: GraphQLLimits
     /// The document, operation name and variables. Plans with the same key produce the same results.
     let key: [UInt8]
-    /// The size in bytes that counts towards the limits of a connection: the request or its expanded arguments, and the
-    /// syntax tree.
+    /// The plan's estimated memory in bytes, for the per-connection limits. It covers the syntax tree, plus the request
+    /// or its expanded arguments.
     let size: Int
 
     /// The approximate size of one token in the syntax tree.

@@ -1,8 +1,8 @@
 /// Validates a document against the schema (GraphQL October 2021 §5). Skips rules that cannot cause errors in
 /// execution.
 ///
-/// Fields are checked where an operation uses them, including those in fragments. So one pass also measures the depth
-/// and finds conflicting fields. The number of visited fields is limited.
+/// The validator walks each operation and expands fragments where they are used. This lets a single pass also measure
+/// the depth and find conflicting fields. The number of visited fields is limited.
 struct GraphQLValidator {
     private let document: GraphQLDocument
     private let schema: GraphQLSchema

@@ -23,7 +23,8 @@ package struct GraphQLLimits: Sendable, Equatable {
     static let listItems = 100_000
     /// The maximum number of fields and fragments in a subscription. It is low because they are visited for each event.
     static let subscriptionSelections = 100
-    /// How many response keys a subscription may give to one field. This keeps an event about as large as its message.
+    /// How many times a subscription may select the same field under different aliases. Without this limit, an event
+    /// could be many times larger than its message.
     static let subscriptionAliases = 2
     /// The maximum total size of a connection's subscriptions.
     static let subscriptionBytes = 4 << 20

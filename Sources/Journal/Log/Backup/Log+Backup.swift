@@ -22,10 +22,11 @@ extension Log {
     /// The name prefix of the hard links. Links left by an earlier process are deleted at startup.
     static let backupPrefix = "backup-"
 
-    /// Starts a backup of everything appended so far. All of it is synced and in files that no longer change.
+    /// Starts a backup of everything appended so far. Closes the active segment and syncs the log, so that the listed
+    /// files no longer change.
     ///
-    /// No data is copied: each file gets a hard link, which keeps its content when compaction or a repair replaces the
-    /// file.
+    /// No data is copied. Each file gets a hard link, which preserves the content even if compaction or a repair
+    /// replaces the file.
     package mutating func beginBackup() throws(StorageError) -> BackupListing {
         try endBackup()
         try endSegment()

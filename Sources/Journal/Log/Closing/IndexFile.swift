@@ -47,8 +47,8 @@ extension Log {
     /// Writes a checkpoint and the indexes. Nothing may be appended afterwards.
     package mutating func close() throws(StorageError) {
         try writeCheckpoint()
-        // After damage or on a full disk, no indexes are saved, and the next start reads the segments. The same applies
-        // if a topic is partly in memory.
+        // Do not save the indexes if the log is damaged, the last append failed, the disk is full, or a topic is partly
+        // in memory. The next startup then rebuilds them from the segments.
         let isWhole =
             repairs.damaged.isEmpty && repairs.suspects.isEmpty && segments.all.allSatisfy { $0.holes.isEmpty }
         guard isWhole, !segments.isTailDirty, !reserve.isShort, !hasDividedTopics else { return }

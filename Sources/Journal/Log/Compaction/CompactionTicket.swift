@@ -3,10 +3,10 @@ import Model
 /// The writes and syncs that must finish before segments are deleted or replaced. Any thread can perform the ticket
 /// while the log is in use.
 package struct CompactionTicket: Sendable {
-    /// The checkpoint to write, and the sync that must come first. Otherwise recovery could truncate records that the
-    /// checkpoint counts as appended.
+    /// The checkpoint to write, and the log sync that must finish first. Without that sync, a crash could lose records
+    /// that the checkpoint already counts.
     let checkpoint: (sync: SyncTicket, name: String, bytes: [UInt8])?
-    /// The lengths of the remaining segments, and the current content of the lengths file.
+    /// The new and the current content of the segment lengths file. The file is written only if they differ.
     let lengths: SegmentLengths
     let knownLengths: SegmentLengths
     let dead: [UInt32]

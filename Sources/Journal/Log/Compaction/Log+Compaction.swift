@@ -1,7 +1,9 @@
 import Model
 
-// Compaction has two steps. First the log decides what is dead, without disk access. Then another thread performs a
-// `CompactionTicket`, which writes and syncs files while the log is in use.
+// Compaction frees the disk space of dead records, which are those that the log no longer retains.
+//
+// First the log decides what is dead, without disk access. Then another thread performs a `CompactionTicket`, which
+// writes and syncs files while the log stays in use.
 
 extension Log {
     /// Applies all retention limits, deletes segments without live records, and rewrites a segment that is mostly dead.
@@ -71,8 +73,8 @@ extension Log {
             } else {
                 closed.first { isSparse(segments[$0]) }
             }
-        // A checkpoint after each closed segment allows the segment to be deleted later without writing anything, even
-        // on a full disk.
+        // Write a checkpoint whenever a segment has been closed. Deleting that segment later then needs no write, so it
+        // works even on a full disk.
         let isUncovered = closed.contains { segments[$0].lastSequence > compaction.checkpointed }
         var kept = SegmentLengths()
         for number in closedSegments where !dead.contains(number) {
@@ -87,8 +89,8 @@ extension Log {
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
-        // Keep the directory marked as dirty. A concurrent sync may finish first and report everything as durable, so
-        // that sync must include the directory too.
+        // Leave the directory marked as dirty, so that a concurrent sync includes it too. That sync may finish before
+        // this one and report everything as durable.
         let sync = syncTicket()
         return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.place)).encode())
     }
@@ -159,8 +161,8 @@ extension Log {
         return segment.liveBytes > 0 && kept <= Double(segment.size) * (1 - share)
     }
 
-    /// The segments without retained messages. On a full disk this includes the active segment, which may never fill up
-    /// on a small disk.
+    /// The segments that can be deleted because they hold no retained messages. On a full disk, the active segment
+    /// qualifies too, because it may never grow large enough to be closed.
     private var deadSegments: [UInt32] {
         var candidates = closedSegments
         if reserve.isShort, let active = segments.active, durable >= segments.end,
@@ -196,7 +198,7 @@ extension Log {
         let covered = deadSegments.filter { segments[$0].lastSequence <= compaction.checkpointed }
         guard !covered.isEmpty else { return 0 }
         if covered.contains(where: { compaction.lengths.lengths[segments[$0].firstSequence] != nil }) {
-            // Otherwise the next start would report the deleted segments as lost.
+            // Delete the lengths file first. It lists these segments, so the next startup would report them as lost.
             do { try storage.remove(SegmentLengths.name) } catch StorageError.missing {}
             try storage.syncDirectory()
             compaction.lengths = SegmentLengths()

@@ -12,8 +12,8 @@ package struct CompactionSummary: Sendable, Equatable {
 }
 
 extension Log {
-    /// Drops the messages that exceed a topic's retention. Drops the oldest by (time, origin) first; in a memory topic,
-    /// messages are dropped in order of arrival.
+    /// Drops the messages that exceed a topic's retention limits, oldest first. Disk topics order messages by (time,
+    /// origin), and memory topics by arrival.
     mutating func enforceRetention(on key: TopicGeneration, at now: WallTime) {
         guard let definition = registry.topic(key.name), definition.generation == key.generation,
             definition.kind == .stream, topics[key] != nil

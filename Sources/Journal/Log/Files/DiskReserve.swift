@@ -7,7 +7,7 @@ import Model
 struct DiskReserve: Sendable {
     static let fileName = "reserve.roost"
     private static let draft = fileName + ".part"
-    /// A smaller reserve is useless.
+    /// The smallest useful reserve, in bytes.
     private static let minimum = 4_096
 
     /// The target size in bytes; 0 for no reserve.
@@ -43,8 +43,8 @@ struct DiskReserve: Sendable {
         try refill(in: storage)
     }
 
-    /// If the disk was full, checks whether there is room again for the whole reserve plus the same amount for
-    /// messages. If not, reserves as much space as is available.
+    /// Tries to restore the reserve after the disk was full. The disk counts as full until it has room for the whole
+    /// reserve plus the same amount for messages. Until then, a smaller reserve is used if one fits.
     mutating func refill(in storage: any Storage) throws(StorageError) {
         guard isShort else { return }
         guard size >= Self.minimum else {
@@ -69,7 +69,7 @@ struct DiskReserve: Sendable {
         }
     }
 
-    /// Frees space without writing anything, before the log is open.
+    /// Frees disk space before the log is opened, by deleting one file that startup does not need.
     static func releaseBeforeStart(in storage: any Storage) throws(StorageError) {
         // The log can start without the indexes, and the next compaction writes the lengths again.
         for name in [fileName, IndexFile.name, SegmentLengths.name] {

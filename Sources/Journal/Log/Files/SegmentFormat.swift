@@ -22,8 +22,9 @@ package struct LogLocation: Hashable, Comparable, Sendable, CustomStringConverti
 
 /// The format of a segment file: a header and then batches. Integers are big-endian.
 ///
-/// The header has 32 bytes: magic, version and their CRC, then the end of the previous segment and its CRC. In a
-/// rewritten segment, the number 2⁶⁴ − 1 and the segment's own length replace the end of the previous segment.
+/// The header has 32 bytes. The first half holds a magic number, the version and a CRC. The second half holds the
+/// location where the previous segment ends, and a CRC. A rewritten segment stores the marker 2⁶⁴ − 1 and its own
+/// length instead of that location.
 ///
 /// A batch has a header of 36 bytes and then frames. Its header contains a magic number, the length of the frames, the
 /// number of records, the first sequence, the location up to which the log was durable when the batch was written, and

@@ -2,9 +2,9 @@ import Model
 
 /// The lengths of the closed segments, stored in a small file.
 ///
-/// The file makes missing data visible: a segment that is missing, or shorter than listed, is damaged. Segment headers
-/// cannot show that: the header of a rewritten segment no longer contains the end of the previous segment, and no
-/// header lists the segments that exist. Segments that are not listed here are read as they are.
+/// Recovery uses this file to detect segments that are missing or truncated. Segment headers are not enough, because a
+/// rewritten segment no longer records where the previous segment ends. Segments that are not listed here skip this
+/// check.
 struct SegmentLengths: Equatable, Sendable {
     /// In bytes, by the segment's first sequence.
     var lengths: [UInt64: Int] = [:]

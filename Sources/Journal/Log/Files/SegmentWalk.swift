@@ -54,7 +54,8 @@ struct SegmentWalk {
                 sequence: bytes.integer(at: payload, as: UInt64.self), position: base + position, size: size,
                 record: payload + SegmentFormat.sequenceSize..<position + size)
         }
-        // The frame's length may still be right. If so, a valid frame follows.
+        // The frame is damaged, but its length field may be intact. If the length leads to a valid frame, continue
+        // there. Otherwise, skip the rest of the batch.
         let start = position
         position = batchEnd
         if start + SegmentFormat.frameHeaderSize <= batchEnd {

@@ -1,8 +1,9 @@
 import Model
 import OrderedCollections
 
-/// Finds the copies of each message in a topic. Copies have the same ``RepeatKey``, and consecutive copies are at most
-/// one duplicate window apart.
+/// Finds messages that are stored more than once in a topic, for example because a publisher retried on another node.
+/// Messages are copies if they have the same ``RepeatKey`` and each is within the duplicate window of the one before
+/// it.
 ///
 /// The result depends only on the copies, not on the order in which they arrive, so all nodes agree. A new copy can
 /// join two groups of copies into one, but never splits a group.
@@ -26,10 +27,10 @@ struct DuplicateIndex: Sendable {
         let flags: Entry.Flags
     }
 
-    // The keys are hashed with a secret, so clients cannot produce collisions on purpose. The copies of a key are
-    // sorted by (time, origin).
+    // The copies for each key, sorted by (time, origin). Keys are hashed with a secret, so that clients cannot produce
+    // collisions on purpose.
     private var groups: [UInt64: [Copy]] = [:]
-    /// The keys that have never had more than one copy, which is true of nearly all keys. They are not in `groups`.
+    /// Compact storage for the common case: keys that have only ever had one copy. These keys are not in `groups`.
     private var singles = SingleCopies()
     /// Maps a copy's local sequence to its key, for messages with more than one copy.
     private var several: [UInt64: UInt64] = [:]
@@ -42,7 +43,8 @@ struct DuplicateIndex: Sendable {
 
     /// Adds a copy. Returns the new flags of all copies of its message; empty if there are no other copies.
     ///
-    /// - Parameter isRetained: returns whether a message's only previous copy still exists.
+    /// - Parameter isRetained: returns whether a copy is still in the log. The index needs this because it is not told
+    ///   when a message without duplicates is dropped.
     mutating func add(
         _ key: UInt64, _ copy: Copy, window: Duration, isRetained: (Copy) -> Bool
     ) -> [FlagUpdate] {
@@ -92,7 +94,7 @@ struct DuplicateIndex: Sendable {
         return Self.updates(on: copies[Self.cluster(around: index, in: copies, window)])
     }
 
-    /// Removes messages with a single copy for which `isRetained` returns false.
+    /// Forgets messages that have no duplicates and are no longer retained.
     mutating func prune(where isRetained: (Copy) -> Bool) {
         singles = singles.compactMap { isRetained($0) ? $0 : nil }
         for (key, copies) in groups {
@@ -131,7 +133,8 @@ struct DuplicateIndex: Sendable {
         return low..<high
     }
 
-    /// History shows the copy with the earliest time. Subscribers receive the copy that arrived first on this node.
+    /// Decides which copy is visible, and flags the others as hidden. History shows the copy with the earliest time.
+    /// Subscribers receive the copy that arrived first on this node.
     private static func updates(on cluster: ArraySlice<Copy>) -> [FlagUpdate] {
         let left = cluster.filter { !$0.isGone }
         let first = left.map(\.sequence).min()

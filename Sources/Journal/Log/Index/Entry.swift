@@ -52,8 +52,8 @@ extension Entry: Packable {
         static let segment = 5
     }
 
-    // The time has two columns, because its counter is usually small. The size is stored without the payload, because
-    // the rest of a frame hardly varies.
+    // The fields, arranged to compress well. The time is split into milliseconds and a counter, which is usually small.
+    // The frame size is stored minus the payload size, because that difference hardly varies.
     var columns: Columns {
         [
             sequence, time.rawValue >> 16, time.rawValue & 0xFFFF, offset, Self.column(ofExpiry: expiry),

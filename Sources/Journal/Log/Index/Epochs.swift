@@ -13,7 +13,7 @@ package struct Epochs: Sendable {
         self.forgotten = forgotten
     }
 
-    /// Must be called for every record.
+    /// Updates the origin's last record time and its node's newest epoch. Call it for every record.
     package mutating func observe(_ origin: Origin, at time: HybridTime) {
         if let last = lastTimes[origin] {
             if last < time { lastTimes[origin] = time }
@@ -23,8 +23,8 @@ package struct Epochs: Sendable {
         if newest[origin.node].map({ $0 < origin.epoch }) ?? true { newest[origin.node] = origin.epoch }
     }
 
-    /// The epochs that a newer epoch of the same node has replaced, and whose last record is older than `oldest`. The
-    /// result is unordered.
+    /// The ended epochs whose last record is older than `oldest`, in no particular order. An epoch has ended if its
+    /// node has a newer one.
     package func ended(before oldest: WallTime) -> [Origin] {
         lastTimes.filter { origin, time in
             time.wall.milliseconds < oldest.milliseconds && newest[origin.node].map { origin.epoch < $0 } ?? false

@@ -3,7 +3,8 @@ import Model
 /// The retained messages of one generation of a topic, by partition.
 struct MessageIndex: Sendable {
     private(set) var partitions: [PartitionIndex] = []
-    /// The numbers of all partitions but the first ``searchedCount``. Most topics have no more, and save the memory.
+    /// Maps a partition to its index in `partitions`. The first ``searchedCount`` partitions are found by linear search
+    /// instead, so most topics never allocate this dictionary.
     private var numbers: [Partition: Int] = [:]
     private static let searchedCount = 4
     private(set) var duplicates = DuplicateIndex()
@@ -85,7 +86,8 @@ struct MessageIndex: Sendable {
         return ring!.removeFirst().cost
     }
 
-    /// Drops only the oldest message in the ring, for a topic that has become a disk topic. Returns the freed bytes.
+    /// Drops the oldest message in the ring, and keeps all messages on disk. Used when a memory topic has become a disk
+    /// topic. Returns the freed bytes.
     mutating func dropFromRingKeepingDisk() -> Int {
         guard ring?.oldest != nil, let (sequence, cost) = ring?.removeFirst() else { return 0 }
         for number in partitions.indices {
@@ -231,7 +233,7 @@ struct MessageIndex: Sendable {
         return true
     }
 
-    /// Makes a repaired message count as a copy again. If all other copies are gone, it is no longer a duplicate.
+    /// Returns a repaired message to the duplicate index. If its other copies are gone, clears its duplicate flags.
     private mutating func restoreCopy(_ number: Int, _ index: Int) {
         let updates = duplicates.markRestored(partitions[number][index].sequence, window: window)
         if updates.isEmpty {
@@ -354,7 +356,7 @@ struct MessageIndex: Sendable {
         return rows.isEmpty ? gaps : gaps.filter { $0.reason == .lost }
     }
 
-    /// Whether messages can expire, rows can be superseded, or ids must be pruned.
+    /// Whether compaction must visit this topic to expire messages, drop old row versions or prune message ids.
     var needsMaintenance: Bool { expiring > 0 || !rows.isEmpty || hasMostlyDroppedIDs }
 
     private var hasMostlyDroppedIDs: Bool { duplicates.allocatedCount > 2 * count + 1_024 }

@@ -9,7 +9,8 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// The maximum number of elements in a block.
     private static var blockSize: Int { 128 }
 
-    /// Elements are numbered in the order of appending, so removing the first one renumbers nothing.
+    /// The compressed blocks, each with the range of element numbers that it holds. Unlike an index, an element's
+    /// number does not change when the first element is removed.
     private var blocks = Deque<(numbers: Range<Int>, rows: PackedBlock)>()
     /// The numbers of the elements that are in blocks. The first block may also contain removed elements.
     private var packed = 0..<0
@@ -48,7 +49,8 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
 
     package mutating func append(_ element: Element) {
         tail.append(element)
-        // Short lists have short tails to save memory. Long lists fill whole blocks to save time.
+        // The tail's limit grows with the list. A short list compresses early to save memory. A long list waits for a
+        // whole block to save time.
         if tail.count >= Swift.min(Swift.max(packed.count / 8, 16), Self.blockSize) { packTail(keepingRest: true) }
     }
 
@@ -95,7 +97,7 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
         keep(old.packed.count..<old.endIndex, in: &self)
     }
 
-    /// Moves the tail into blocks, and fills the last block first.
+    /// Compresses the tail. Fills up the last block before starting a new one.
     ///
     /// - Parameter keepingRest: whether elements left over after filling a block stay in the tail.
     private mutating func packTail(keepingRest: Bool) {
@@ -126,7 +128,7 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     private func locate(_ index: Int) -> (block: Int, row: Int) {
         precondition(index >= 0, "an index is not negative")
         let number = packed.lowerBound + index
-        // This is the right block if all earlier ones are full.
+        // Guess the block by assuming that all earlier blocks are full. If the guess is wrong, use binary search.
         var (low, high) = ((number - blocks[0].numbers.lowerBound) / Self.blockSize, blocks.count - 1)
         while number >= blocks[low].numbers.upperBound {
             let middle = (low + high + 1) / 2

@@ -31,7 +31,7 @@ struct PartitionIndex: Sendable {
         set { storage[index] = newValue }
     }
 
-    /// Appends an entry. Returns false if its offset is already covered.
+    /// Appends an entry. Returns false if the partition has already reached the entry's offset.
     mutating func append(_ entry: Entry, holeAfter: UInt64?) -> Bool {
         let previous = storage.last
         let last = previous?.offset ?? droppedThrough
@@ -39,8 +39,8 @@ struct PartitionIndex: Sendable {
         if let holeAfter, lastSequence <= holeAfter, entry.offset > last + 1 {
             lost.append(last + 1...entry.offset - 1)
         }
-        // A copy of another node's message gets a time close to the original's, which can be earlier than that of the
-        // previous entry. Times must ascend.
+        // Keep the times ascending, because searches depend on it. A copy of another node's message takes its time from
+        // the original, so it can be older than the previous entry.
         var ordered = entry
         ordered.time = max(entry.time, previous?.time ?? .zero)
         storage.append(ordered)
@@ -154,7 +154,8 @@ struct PartitionIndex: Sendable {
         return index < count && self[index].sequence == sequence ? index : nil
     }
 
-    /// The missing offsets from `from` to `to`, split into lost ranges and ranges that are missing for `reason`.
+    /// Converts the missing offsets `from...to` into gaps. Offsets lost to damage get the reason `lost`. All others get
+    /// `reason`.
     func gaps(from: UInt64, to: UInt64, otherwise reason: Gap.Reason) -> [Gap] {
         var gaps: [Gap] = []
         var next = from

@@ -28,8 +28,8 @@ struct RowIndex: Sendable {
     /// The location of a row's newest version; nil if the row does not exist.
     func place(of key: String) -> Place? { rows[key].flatMap { $0.head.isDeleted ? nil : $0.place } }
 
-    /// Adds a version of a row. Returns the location of the version that is now superseded: the older of the previous
-    /// and the added version.
+    /// Adds a version of a row, and compares it with the newest known version. Returns the location of the older of the
+    /// two, or nil if the row is new.
     mutating func merge(_ head: RowHead, key: String, at place: Place) -> Place? {
         guard let known = rows.updateValue(Row(head: head, place: place), forKey: key) else { return nil }
         if known.head.rank < head.rank {
@@ -50,7 +50,7 @@ struct RowIndex: Sendable {
         return ready.map { Place(partition: $0.value.partition, sequence: $0.key) }
     }
 
-    /// Whether a version had already been replaced when this node had sequenced everything up to `through`.
+    /// Whether the row version at `sequence` had already been replaced as of the local sequence `through`.
     func isSuperseded(_ sequence: UInt64, by through: UInt64) -> Bool {
         superseded[sequence].map { $0.by <= through } ?? false
     }

@@ -6,7 +6,8 @@ struct HistoryReader {
     private let start: Cursor?
     private let now: WallTime
     private var limits: PageLimits
-    /// The index of the next message in each partition. When reading backward, the stored value is that index plus one.
+    /// The index of the next message to read in each partition. When reading backward, the next message is the one just
+    /// before this index.
     private var next: [Int]
     private let end: [Int]
     private var begin: [Int] = []

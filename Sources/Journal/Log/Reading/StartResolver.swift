@@ -36,9 +36,9 @@ struct StartResolver {
 
     /// The last offset that this node knows in a partition.
     ///
-    /// In a table, a cursor must not be ahead of this node. The reader may have seen newer versions of rows on another
-    /// node, but this node can serve only the older versions. When the newer versions arrive here, the reader must
-    /// receive them again.
+    /// A table's cursor is capped at this offset. The reader may come from a node with newer row versions, and then
+    /// receive older ones here. The cap ensures that the reader gets the newer versions again when they reach this
+    /// node.
     private func head(of partition: Partition) -> UInt64 {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
     }
@@ -73,8 +73,8 @@ struct StartResolver {
     private func advanced(_ cursor: Cursor) -> TopicPage {
         var page = TopicPage()
         if isTable {
-            // A single cursor entry for many epochs would also cover messages that this node does not have yet, so use
-            // one entry per epoch.
+            // Expand entries that mark several epochs as complete into one entry per epoch. Otherwise, the cursor would
+            // skip rows that have not reached this node yet.
             for (partition, offset) in cursor.offsets where partition.generation == generation {
                 page.cursor.advance(partition, to: min(offset, head(of: partition)))
             }

@@ -117,10 +117,11 @@ struct SubscriberReader {
                 partition: topic.partitions[number].partition, from: entry.offset, to: entry.offset, reason: .lost))
     }
 
-    /// Whether the reader receives the message. It must not be expired or damaged.
+    /// Whether the reader receives the message. Expired and damaged messages are skipped.
     ///
-    /// A subscriber receives the copy that arrived first on this node, unless it has seen another copy. A queue group
-    /// receives the copy with the earliest time, which is the same on every node, so only one node delivers it.
+    /// If the message has duplicates, a subscriber receives the copy that arrived first on this node, unless the
+    /// subscriber has already seen another copy. A queue group receives the copy with the earliest time. All nodes
+    /// agree on that copy, so only one node delivers it.
     private func isShown(_ entry: Entry) -> Bool {
         let hidden: Entry.Flags = isForGroup ? [.hiddenFromHistory, .damaged] : [.hiddenFromSubscribers, .damaged]
         guard !entry.isExpired(at: now), entry.flags.isDisjoint(with: hidden) else { return false }

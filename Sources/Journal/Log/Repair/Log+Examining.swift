@@ -78,7 +78,8 @@ extension Log {
         recordDamage(parts, journals.missingRuns, of: number, into: &found)
     }
 
-    /// Sets the upper sequence bound of the damaged parts just before a readable record.
+    /// Sets `before` on the damaged parts found since the last readable record. `sequence` belongs to the first
+    /// readable record after them.
     private static func setUpperBound(of parts: inout [Repairs.Part], before sequence: UInt64) {
         for index in parts.indices.reversed() {
             guard parts[index].before == .max else { return }
@@ -162,7 +163,7 @@ private struct JournalPositions {
     }
 
     private let before: [Origin: [UInt64]]
-    /// The last position of each journal, and the number of damaged parts before it.
+    /// For each journal, the last position read, and how many damaged parts had been found at that point.
     private var last: [Journal: (position: UInt64, parts: Int)] = [:]
     private(set) var missingRuns: [Repairs.MissingRun] = []
 

@@ -81,8 +81,8 @@ extension Log {
         // Waiting reads can continue: they find the repaired records or a permanent gap.
         defer { repairs.version += 1 }
         if number == segments.order.last { try endSegment() }
-        // The next segment's header contains the old end of this segment. Without a checkpoint, recovery could conclude
-        // that the next segment was never synced.
+        // Write a checkpoint first, to record that the next segment is synced. The repair changes this segment's
+        // length, which the next segment's header stores. Recovery could mistake that mismatch for an unfinished write.
         try writeCheckpoint()
         return try insert(repairs.damaged[number]!, into: number)
     }
@@ -92,8 +92,7 @@ extension Log {
         let (placed, left) = place(damage, in: segment)
         var draft = SegmentDraft(of: segment, durable: durable)
         var records = placed[...]
-        // Leave a gap in the file where an unreachable member may still have records. A later repair looks for them
-        // again.
+        // Leave a hole for missing records that an unreachable member may still have. A later repair can fill it.
         let missing = missingParts(of: damage)
         var holes: [(after: UInt64, before: UInt64)] = []
         var last = segment.firstSequence > 0 ? segment.firstSequence - 1 : 0
@@ -182,8 +181,8 @@ extension Log {
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
         for (index, part) in damage.parts.enumerated() {
             var next = part.after + 1
-            // Start with the records whose last possible location comes earliest, so that all records fit whenever
-            // possible.
+            // A part has a limited number of free sequences. Give priority to the records with the fewest chances to
+            // fit into a later part.
             let here = waiting.indices.filter { waiting[$0].parts.contains(index) }.sorted { left, right in
                 (waiting[left].last, left) < (waiting[right].last, right)
             }
@@ -207,7 +206,7 @@ extension Log {
         )
     }
 
-    /// The last location that may have contained a record.
+    /// The last damaged part, in any segment, that may have contained a record.
     private func lastPlace(for record: Record, after limit: LastPlace) -> LastPlace {
         var last = limit
         for (number, damage) in repairs.damaged where number > last.segment {
@@ -267,7 +266,7 @@ extension Log {
         }
     }
 
-    /// Keeps only the part of the damage that an unreachable member may still repair.
+    /// Updates a segment's damage after a repair. Keeps only the holes that an unreachable member may still fill.
     private mutating func keepUnavailable(
         _ damage: Repairs.Damage, of number: UInt32, _ holes: [(after: UInt64, before: UInt64)]
     ) {

@@ -55,13 +55,13 @@ struct Repairs: Sendable {
                 || damaged.values.contains { !$0.found.isEmpty || $0.missingRuns.contains { $0.state == .wanted } })
     }
 
-    /// The first local sequence at which some of these positions may be repaired. Returns nil if they are gone for
-    /// good; only then may they be reported as absent.
+    /// The lowest local sequence at which a repair may restore a record in this range of positions. Returns nil if no
+    /// repair is pending for the range. Only then may the range be reported as absent.
     func firstRecoverable(_ origin: Origin, _ slot: Slot, from: UInt64, to: UInt64) -> UInt64? {
         guard isEnabled, !damaged.isEmpty else { return nil }
         return damaged.values.compactMap { damage in
             damage.missingRuns.filter { missing in
-                // Received records are readable only after they are written.
+                // A settled request still counts as pending until the received records are written to the segment.
                 (missing.state != .settled || !damage.found.isEmpty) && missing.run.origin == origin
                     && missing.run.slot == slot && missing.run.from <= to && missing.run.to >= from
             }

@@ -21,7 +21,8 @@ final class AdmissionControl: Sendable {
             settings.upgradesPerSecond.map { UpgradeRateLimiter(burst: settings.upgradeBurst, perSecond: $0, at: now) })
     }
 
-    /// Counts a new connection until its permit ends. Returns nil if the connection must be closed at once.
+    /// Counts a new connection and returns its permit. End the permit when the connection closes. Returns nil if a
+    /// limit is exceeded by so much that the connection must be closed at once.
     func accept(_ remote: SocketAddress?) -> ConnectionPermit? {
         let address = NetworkAddress(remote).flatMap { isCounted($0) ? $0.subscriber : nil }
         let count = counter.enter()
@@ -33,8 +34,8 @@ final class AdmissionControl: Sendable {
         return nil
     }
 
-    /// Decides whether an upgrade is allowed. If a proxy forwarded the connection, the connection also counts against
-    /// the client's address until it closes.
+    /// Decides whether an upgrade is allowed. A connection from a trusted proxy counts against the limit of the
+    /// client's forwarded address until it closes.
     ///
     /// - Returns: the reason for a refusal and how long the client should wait before it retries; nil if the upgrade is
     ///   allowed.

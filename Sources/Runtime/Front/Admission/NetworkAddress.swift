@@ -60,8 +60,8 @@ package struct NetworkAddress: Hashable, Sendable, CustomStringConvertible {
 
     var isIPv4: Bool { high == 0 && low >> 32 == 0xFFFF }
 
-    /// The unit to which address limits apply: an IPv4 address or an IPv6 /64 network, which is normally the smallest
-    /// block assigned to a customer.
+    /// The address under which a client is counted for per-address limits. For IPv6 this is the /64 network, because a
+    /// customer normally gets at least a /64.
     var subscriber: NetworkAddress { isIPv4 ? self : NetworkAddress(high: high, low: 0) }
 }
 

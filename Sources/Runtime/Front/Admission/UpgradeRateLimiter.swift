@@ -2,8 +2,8 @@ import Model
 
 /// Limits the number of upgrades per second, so that a reconnect storm does not overload the node.
 ///
-/// A refused client is told when to retry. These times are assigned at the permitted rate, plus up to one second of
-/// jitter, so the clients do not return all at once.
+/// Each refused client is told when to retry. The retry times are spaced to match the rate limit, with up to one second
+/// of jitter, so the clients do not all return at once.
 package struct UpgradeRateLimiter: Sendable {
     /// The longest retry delay.
     package static let longestDelay: Duration = .seconds(60)

@@ -25,8 +25,8 @@ package final class FrameExchange: Sendable {
         cells = isShared ? (0..<Self.cellCount).map { _ in Cell() } : []
     }
 
-    /// Puts consecutive messages into adjacent cells, and the forms of one message far apart, so that they do not
-    /// replace each other.
+    /// Chooses the cache cell for a frame. To avoid collisions, consecutive messages get adjacent cells, and different
+    /// wire forms of one message get cells that are far apart.
     private static func cell(of sequence: UInt64, _ form: WireForm) -> Int {
         Int((sequence &+ UInt64(form.number) &* 43) % UInt64(cellCount))
     }

@@ -2,12 +2,13 @@ import Broker
 import Model
 import NIOCore
 
-/// Output of a loop: sends the bytes that ``WireForm`` describes. The frames of one tick are sent together at its end,
+/// Sends a loop's encoded output to the sockets. All frames written during a tick are sent at the end of that tick,
 /// with one system call per connection.
 ///
 /// Until then, the frames of each list are in one of the ``SharedBatches``.
 extension FrontLoop {
-    /// Writes a message to the connections on a list that share whole frames.
+    /// Adds a message to a list's shared batch, once for each `.frame` wire form in use. Connections that are excluded
+    /// from the batch get the frame through their own queues.
     func writeFrames(_ item: Sequenced, to members: Hub.List, of list: ListID) {
         let batch = batches[list] ?? openBatch(for: members, of: list)
         for form in members.formsInUse {
@@ -55,7 +56,8 @@ extension FrontLoop {
         hub.drop(list)
     }
 
-    /// Copies a connection's pending shared batch into the connection's queue, because other output is about to follow.
+    /// Excludes a connection from its pending shared batch, and copies the batch's frames to the connection's queue.
+    /// Call it before any other write to the connection, to keep the output in order.
     @inline(__always)
     func excludeFromBatch(_ connection: ConnectionID) {
         guard let list = batches[awaitedBy: connection], let batch = batches[list] else { return }
@@ -82,8 +84,8 @@ extension FrontLoop {
     /// Sends everything that was written in this tick.
     private func flush() {
         isFlushScheduled = false
-        // Writing to one connection can cause effects for another, such as an ack. These must wait: the other socket
-        // may have accepted half a frame, whose rest is not in its queue yet.
+        // Defer effects until everything is sent. A write to one connection can trigger output to another, such as an
+        // ack. That output could otherwise land in the middle of a partly sent frame.
         deferringEffects {
             for list in batches.removeOpened() { sendBatch(of: list) }
             var waiting: [ClientConnection] = []

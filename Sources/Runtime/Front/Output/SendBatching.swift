@@ -22,9 +22,9 @@ package enum SendBatching: String, CaseIterable, Sendable {
 extension SendRing {
     /// Whether one call for many sockets is at least 20 % faster here than a `send(2)` for each socket.
     ///
-    /// The ring saves system calls, which cost 0.1 to 1 µs each, depending on the processor and its mitigations. But
-    /// each entry in the ring costs about 0.1 µs too, and more if the CPU caches are cold. Measured once, in about a
-    /// millisecond, with sockets that need little work.
+    /// The ring saves system calls, which cost 0.1 to 1 µs each, depending on the CPU and its security mitigations. But
+    /// each ring entry costs about 0.1 µs too, and more if the CPU caches are cold. So the node measures both methods
+    /// once, which takes about a millisecond.
     package static let isFaster = measure()
 
     private static let measuredRounds = 12

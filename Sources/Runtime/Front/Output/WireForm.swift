@@ -9,22 +9,22 @@ import WebSocket
 /// Each connection on a list in the ``Hub`` has a form. ``FrontLoop/fanOut(_:to:)`` encodes a message once for each
 /// form in use, not for each subscriber. The text always comes from an ``EventEncoding`` of the client's protocol.
 ///
-/// Messages for one connection only, such as those that it reads from the log, are notices (``Notice/event(_:)``).
-/// Their bytes are not shared.
+/// A message for a single connection, such as a message replayed from the log, bypasses fan-out. It arrives as a
+/// ``Notice/event(_:)`` and is encoded separately.
 package enum WireForm: Equatable, Sendable {
     /// A WebSocket frame, compressed if `window` is set. All subscribers with the same form get the same bytes.
     case frame(EventEncoding, window: DeflateWindow?)
     /// A part of an HTTP response. All subscribers with the same form get the same text, followed by a per-subscriber
     /// ending (``StreamDialect/ending(of:)``).
     case stream(EventEncoding)
-    /// A WebSocket frame that names the subscription (``BranchForm``). Branches share the text between head and tail.
-    /// Those with the same head, tail and compression get the same bytes.
+    /// A WebSocket frame that names the subscription (``BranchForm``). Branches share the encoded body, and each adds
+    /// its own head and tail. If head, tail and compression also match, they share the whole frame.
     case branch
 
     /// The loop's index for a form.
     package typealias Index = UInt8
 
-    /// Selects a cell of the ``FrameExchange``. The number is the same on all loops, but different forms can share it.
+    /// A hash of the form, used to choose a cell of the ``FrameExchange``. It is the same on all loops, but not unique.
     var number: UInt16 {
         switch self {
         case .frame(let encoding, window: nil): UInt16(encoding.id) << 2
@@ -108,7 +108,7 @@ extension FrontLoop {
     }
 }
 
-/// Branches with equal values get the same bytes.
+/// The key under which a branch's frame is cached. Branches with equal keys share the frame.
 private struct BranchFrame: Hashable {
     let form: BranchForm
     let window: DeflateWindow?

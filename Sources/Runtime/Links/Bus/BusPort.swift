@@ -10,7 +10,7 @@ final class BusConnection {
     fileprivate(set) var heard: MonotonicTime
     /// The peer, once it has authenticated; nil before.
     fileprivate(set) var node: NodeID?
-    /// Whether a frame of a session has arrived. Unlike a hello, such a frame cannot be a replay of recorded data.
+    /// Whether a data frame has arrived. This proves that the peer is live, whereas a hello could be a replay.
     fileprivate var isInSession = false
     fileprivate var isOpen = true
     fileprivate var stream: FrameStream
@@ -88,8 +88,8 @@ final class BusPort {
 
     /// Records that a peer has authenticated on a connection.
     ///
-    /// The peer's earlier connections may be dead, so only a few are kept. Connections without a session are closed
-    /// first, because a hello may be a replay, and then the ones that have been silent longest.
+    /// The peer's earlier connections may be dead, so only a few are kept. Connections that have sent only hellos are
+    /// closed first, because hellos can be replayed. After those, the longest-silent connections are closed.
     func markAuthenticated(_ connection: BusConnection, _ node: NodeID, inSession isInSession: Bool) {
         connection.heard = LinkClock.now()
         if isInSession { connection.isInSession = true }

@@ -12,8 +12,8 @@ final class BusSender {
     private let bus: BusCore
     private let hellos: HelloSealer
     private var lanes: [NodeID: BusLane] = [:]
-    /// Higher than every counter used so far. After a disconnect, a session may get the same keys again, and a counter
-    /// must not be reused with the same key.
+    /// The first frame counter for the next session, higher than any used so far. A counter must never repeat under the
+    /// same key, and a session that reopens after a disconnect may get the same key.
     private var freshCounter: UInt64 = 1
     private var counters = LinkCounters()
     private var events: [BusEvent] = []
@@ -147,8 +147,8 @@ final class BusSender {
         for (lane, polled) in zip(blocked, descriptors.dropFirst()) where polled.revents != 0 { lane.unblock() }
     }
 
-    /// Waits until nanomsg has written all data to the kernel, because nanomsg drops unwritten data when a socket
-    /// closes. A socket that accepts new data has written everything.
+    /// Waits until nanomsg has passed all data to the kernel, because closing a socket drops unwritten data. A socket
+    /// is drained once it is ready to send again.
     private func drainSockets() {
         while let closingTime {
             let now = LinkClock.now()

@@ -33,7 +33,7 @@ struct BusState {
     var sessions: LinkSessions
     /// Commands that the send thread has not received yet.
     var commands: [Command] = []
-    /// The peers that the owner has asked the bus to connect to.
+    /// The queue size for each peer. A peer has an entry only if the owner has asked the bus to connect to it.
     var queues: [NodeID: Queue] = [:]
     /// Ended sessions that the receive thread must remove.
     var ended: [LinkEnd] = []
@@ -83,7 +83,7 @@ struct BusState {
         guard queues[hello.sender.node] != nil else { return LinkSessions.Outcome(dropped: .stranger) }
         let outcome = sessions.apply(hello)
         if let peer = outcome.ended { ended.append(peer) }
-        // The order matters: the answer contains the first counter of the new session.
+        // Open the session before answering, because the answer contains the new session's first counter.
         if outcome.opened { commands.append(.opened(hello.sender)) }
         if outcome.answer { commands.append(.answer(hello)) }
         return outcome

@@ -34,8 +34,8 @@ final class GossipLoop {
     private var sessions: LinkSessions
     private var peers: [Boot: Peer] = [:]
     private var budget: TokenBucket
-    /// Higher than every counter used so far. After an eviction, a session may get the same keys again, and a counter
-    /// must not be reused with the same key.
+    /// The first packet counter for the next session, higher than any used so far. A counter must never repeat under
+    /// the same key, and a session that reopens after an eviction may get the same key.
     private var freshCounter: UInt64 = 1
     private var counters = LinkCounters()
     /// When the next refusal may be reported.
@@ -196,9 +196,9 @@ final class GossipLoop {
         events.append(.met(end.node, boot: end.boot, at: peer.hostPort))
     }
 
-    /// Reports an existing session again. The membership protocol may have declared the node dead while it was
-    /// unreachable, and then waits for this event. A replayed hello can also trigger the event, so the rate limit for
-    /// answers applies.
+    /// Repeats the `.met` event for an existing session. The membership protocol needs this event if it declared the
+    /// node dead while the node was unreachable. The event is rate-limited, because a replayed hello can also trigger
+    /// it.
     private func reportAgain(_ hello: LinkHello, at now: MonotonicTime) {
         guard let peer = peers[hello.sender.boot] else { return }
         guard budget.tryAcquire(at: now) else { return counters.drop(.answerLimited) }

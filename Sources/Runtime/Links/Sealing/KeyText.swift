@@ -34,7 +34,8 @@ private func base64Bytes(_ characters: [UInt8]) -> [UInt8]? {
     let digits = characters.dropLast(padding)
     guard padding <= 2, !digits.isEmpty, digits.count % 4 != 1 else { return nil }
     guard padding == 0 || (digits.count + padding) % 4 == 0 else { return nil }
-    // base64url differs in two characters. Swapping both ways keeps `-` and `_` invalid here.
+    // Translate to base64url to reuse its decoder. Also map `-` and `_` to `+` and `/`, so that the decoder rejects
+    // them.
     let swapped = Dictionary(uniqueKeysWithValues: zip("+/-_".utf8, "-_+/".utf8))
     return base64URLDecode(digits.map { swapped[$0] ?? $0 })
 }

@@ -2,9 +2,9 @@ import Model
 
 /// A handshake message. It identifies the sender and refers to the last hello that the sender received from the peer.
 ///
-/// All hellos are padded to the same length, so an answer is never larger than the hello that it answers. Readers
-/// ignore bytes after the known fields, so later versions can add fields. `versions.highest` was added this way: builds
-/// with only one version write zeros there, and compare only the lowest version.
+/// All hellos are padded to the same length, so an answer is never larger than the hello that caused it. Readers ignore
+/// the padding, so later versions can put new fields there. `versions.highest` is such a field. Older builds leave it
+/// zero and compare only the lowest version.
 package struct LinkHello: Equatable, Sendable {
     /// The version of this layout.
     package static let layout: UInt8 = 1

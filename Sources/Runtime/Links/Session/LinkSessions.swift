@@ -6,9 +6,9 @@ import Model
 /// - B → A: hello with an echo of A. A opens the session.
 /// - A → B: hello with an echo of B. B opens the session.
 ///
-/// A session opens only if the hello echoes this process's boot and its current ticket for the peer. The sender can
-/// know the ticket only from a recent hello, so a replayed hello never opens or replaces a session. Any other hello is
-/// only answered, and the answer needs no stored state.
+/// A session opens only if the hello echoes two values: this process's boot, and the ticket that this node currently
+/// expects from the peer. The peer can learn the ticket only from a recent hello, so a replayed hello never opens or
+/// replaces a session. The node answers other hellos without storing any state.
 ///
 /// On the bus, each peer has one session, which is replaced when the peer restarts. The gossip link allows two sessions
 /// per node: the membership protocol must reach both the old and the new process to find out whether the old process is
@@ -55,7 +55,8 @@ package struct LinkSessions: Sendable {
     private let identity: LinkIdentity
     private let bound: Int
     private let frameLimit: Int
-    /// Maximum number of sessions per node: 1, or 2 for gossip, which also allows sessions with a copy of this node.
+    /// Maximum number of sessions per node: 1 on the bus, 2 for gossip. Gossip also allows a session with another
+    /// process that has this node's id.
     private let runsPerNode: Int
     private var sessions: [NodeID: [Session]] = [:]
     private var lastTicket: UInt64 = 1
@@ -87,7 +88,7 @@ package struct LinkSessions: Sendable {
         messageLimit >= 0 && messageLimit <= frameLimit - LinkIdentity.messageEnvelope - SealedHeader.dataOverhead
     }
 
-    /// A hello that is not a reply. It has an echo only if there is a session.
+    /// Creates a hello that starts a handshake. It has an echo only if a session with the node already exists.
     package func hello(to node: NodeID?, firstCounter: UInt64) -> LinkHello {
         hello(with: node.flatMap { self[$0] }, firstCounter: firstCounter)
     }
@@ -186,13 +187,13 @@ package struct LinkSessions: Sendable {
         return clock
     }
 
-    /// Evicts a session if needed to make room for a new session with `node`. Picks that node's longest-silent session
-    /// or, if the total limit is reached, the longest-silent session of any node.
+    /// Makes room for a new session with `node`, if needed. If that node is at its session limit, evicts its
+    /// longest-silent session. Otherwise, if the total limit is reached, evicts the longest-silent session of any node.
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if runsPerNode == 1, let replaced = own.first {
-            // The new hello has used this session's ticket, and the new session gets a new ticket. So `defaultTicket`
-            // need not change.
+            // `defaultTicket` can stay the same: the hello echoed the old session's ticket, which ends with that
+            // session.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }
