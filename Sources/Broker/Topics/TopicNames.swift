@@ -68,7 +68,9 @@ struct TopicNames {
                 return false
             }
         }
-        let first = parent.map { $0.text + "/" } ?? ""
+        // This sorts just before "a/". Swift can misorder a string and its prefix if they use different code points for
+        // the same text, so the bound must not be a prefix of the names.
+        let first = parent.map { $0.text + ".\u{10FFFF}" } ?? ""
         let end = parent.map { $0.text + "0" }  // "0" is what follows "/"
         var lookedAt = last
         forEach(from: max(first, last?.text ?? "")) { name in
