@@ -2,7 +2,7 @@ import Model
 
 /// Intervals and limits of replication.
 package struct ReplicationSettings: Sendable {
-    /// The intended number of nodes that store each record. `replicated` needs a majority of min(`replicas`, members).
+    /// Sets the quorum: `replicated` needs a majority of min(`replicas`, members).
     package var replicas = 3
     /// The versions of the lane format that this node supports.
     package var versions = WireVersions.spoken

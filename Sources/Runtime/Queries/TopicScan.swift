@@ -89,8 +89,8 @@ struct TopicScan {
 
     private mutating func row(at place: MessageLocation) -> Found {
         let partition = page.partitions[Int(place.partition)]
-        guard page.records.isEmpty else {
-            guard let message = page.records[index].message else { return .gone }
+        if let record = page.records[place.sequence] {
+            guard let message = record.message else { return .gone }
             return .row(
                 MessageRow(
                     time: place.time, offset: place.offset, partition: partition, payload: message.payload,

@@ -223,4 +223,16 @@ struct RetentionTests {
         for _ in 0..<20 { try log.store([author.message(topic: other, isOfMemory: true)]) }
         #expect(try log.follow().sequences == [onDisk.sequence])
     }
+
+    @Test("tells a query which messages of a topic that began in memory are not on disk")
+    mutating func surveyAfterMemory() throws {
+        var log = try Log.open(storage, settings: .small).log
+        try log.store([author.creation(durability: .memory, time: 2)])
+        let inMemory = author.message(isOfMemory: true)
+        try log.store([inMemory, author.creation(origin: .second), author.message(.second)])
+        let read = SurveyRead(topic: .news, generation: 1, cursor: Cursor(), through: log.appendedThrough, limit: 10)
+        let page = log.survey(read, at: .at(2_000))
+        #expect(page?.places.count == 2)
+        #expect(page?.records.keys.sorted() == [inMemory.sequence])
+    }
 }

@@ -36,8 +36,8 @@ package struct SurveyPage: Sendable {
     /// The partitions and files that the locations refer to by number.
     package var partitions: [Partition] = []
     package var files: [String] = []
-    /// For a memory topic, the records themselves, one for each location. Empty for a topic on disk.
-    package var records: [Record] = []
+    /// The messages that are only in memory, by local sequence. A topic can have messages both there and on disk.
+    package var records: [UInt64: Record] = [:]
     /// The cursor after the last returned message.
     package var cursor: Cursor
     package var isAtEnd = false
@@ -95,7 +95,7 @@ extension Log {
             var file: Int32 = 0
             if entry.segment == 0 {
                 guard let record = topic.ring?.record(at: entry.sequence)?.record else { continue }
-                page.records.append(record)
+                page.records[entry.sequence] = record
             } else if let known = files[entry.segment] {
                 file = known
             } else {
