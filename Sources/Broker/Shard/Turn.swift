@@ -62,7 +62,7 @@ package struct Turn {
     /// - Parameter time: the time that was passed to ``expire(_:at:)``.
     mutating func cancel(_ item: Expiries.Item, at time: MonotonicTime) { agenda.expiries.remove(item, at: time) }
 
-    /// Removes and returns the timeouts of an `.expiry` deadline.
+    /// Removes and returns the items that time out at `time`, the time of an `.expiry` deadline.
     mutating func takeExpired(at time: MonotonicTime) -> [Expiries.Item] { agenda.expiries.removeExpired(at: time) }
 
     /// Creates the id of a read, and remembers what the answer is used for.
@@ -72,7 +72,7 @@ package struct Turn {
         return id
     }
 
-    /// What the answer to a read is used for; nil if the read has already been answered.
+    /// Removes a pending read and returns its purpose; nil if it was already answered.
     mutating func takePurpose(of id: ReadID) -> Shard.ReadPurpose? { agenda.reads.removeValue(forKey: id) }
 }
 

@@ -142,8 +142,8 @@ enum NewLoomEvents {
         message.publisher.isEmpty ? payload?["name"]?.string ?? "" : message.publisher
     }
 
-    /// Writes an object's fields, except `type` and `stream_id`, which the envelope already has. Adds `time` if the
-    /// object has no timestamp.
+    /// Writes an object's fields, except `type` and `stream_id`, which the envelope already has.
+    /// If the object has no `timestamp` field, adds one with the value of `time`.
     private static func members(_ view: JSONView, adding time: String? = nil, to writer: inout JSONWriter) {
         guard view.kind == .object else { return writer.raw(view.bytes) }
         writer.beginObject()

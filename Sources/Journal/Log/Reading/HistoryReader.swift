@@ -81,7 +81,7 @@ struct HistoryReader {
             Gap(partition: topic.partitions[number].partition, from: entry.offset, to: entry.offset, reason: .lost))
     }
 
-    /// Reports the offsets within the returned range that were lost to damage.
+    /// Adds gaps for offsets lost to damage, within the range that this page covers.
     private mutating func reportLostRanges() {
         for (number, partition) in topic.partitions.enumerated() where !partition.lost.isEmpty {
             let (low, high) = start == nil ? (next[number], end[number]) : (begin[number], next[number])
