@@ -13,6 +13,8 @@ package enum DialectStep: Sendable {
     case end(BranchID)
     /// Send a text message.
     case send([UInt8])
+    /// Send a binary message.
+    case sendBinary([UInt8])
     /// Close the connection with a WebSocket close code and reason.
     case close(code: UInt16, reason: String)
     /// Call ``Dialect/stepsWhenDue()`` after a delay. Replaces the previous delay.

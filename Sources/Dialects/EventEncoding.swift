@@ -11,11 +11,16 @@ package struct EventEncoding: Hashable, Sendable {
     private let variant: [UInt8]
     /// Computed once, because fan-out looks up the encoding of every branch.
     private let storedHash: Int
+    /// Whether events are sent as binary WebSocket messages instead of text messages.
+    package let isBinary: Bool
     /// Returns the text of one event.
     package let encode: @Sendable (Sequenced) -> [UInt8]
 
-    package init(id: UInt8, variant: [UInt8] = [], encode: @escaping @Sendable (Sequenced) -> [UInt8]) {
+    package init(
+        id: UInt8, variant: [UInt8] = [], isBinary: Bool = false, encode: @escaping @Sendable (Sequenced) -> [UInt8]
+    ) {
         self.id = id
+        self.isBinary = isBinary
         self.variant = variant
         storedHash = variant.isEmpty ? Int(id) : variant.hashValue
         self.encode = encode

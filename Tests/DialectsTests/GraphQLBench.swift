@@ -66,7 +66,7 @@ final class GraphQLBench {
             case .end(let branch):
                 forms[branch] = nil
                 return "end \(branch.rawValue)"
-            case .send(let text): return String(decoding: text, as: UTF8.self)
+            case .send(let text), .sendBinary(let text): return String(decoding: text, as: UTF8.self)
             case .close(let code, let reason): return "close \(code) \(reason)"
             case .wake(let delay): return "wake after \(delay.components.seconds) s"
             }

@@ -132,8 +132,13 @@ package enum Command: Sendable {
 
     package struct Publish: Sendable {
         package var topic: TopicName
-        /// One JSON value, byte for byte.
+        /// The content, byte for byte. The protocol must have checked that it matches ``contentType``.
         package var payload: [UInt8]
+        package var contentType = ContentType.json
+        /// At most ``MessageMetadata/headerLimit``. Their size counts towards the size limit of the message.
+        package var headers: [MessageHeader] = []
+        /// The id of a session that must not receive the message, on any node. History and queue groups ignore it.
+        package var excludedSession: String?
         package var event: String
         package var key: String?
         package var messageID: String?

@@ -74,8 +74,7 @@ extension Shard {
             writer.key("user")
             writer.string(message.publisher)
         }
-        writer.key("data")
-        writer.raw(message.payload)
+        writer.content(of: message)
         writer.endObject()
         return writer.bytes
     }

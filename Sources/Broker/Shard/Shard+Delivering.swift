@@ -40,6 +40,7 @@ extension Shard {
         if tracing.isWatching { trace(item, message, topic, &turn) }
         let lost = item.isLost ? message.offset : message.offset - 1
         if message.row?.readers != nil { restrict(topic, &turn) }
+        if let session = message.excludedSession { unlist(session, from: topic, &turn) }
         if lost > head {
             let gap = Gap(partition: partition, from: head + 1, to: lost, reason: jumpReason(topic))
             handleMissingOffsets(gap, topic, &turn)
@@ -74,13 +75,23 @@ extension Shard {
         }
     }
 
+    /// Takes a session off the list that receives every message. It joins the list again at the end of the batch.
+    private mutating func unlist(_ name: String, from topic: TopicIndex, _ turn: inout Turn) {
+        for sessionIndex in topics[topic].followers(where: { sessions[ifOpen: $0]?.name == name }) {
+            guard case .listed = sessions[sessionIndex].feeds[topic]?.stage else { continue }
+            sendListCursor(topic, &turn)
+            move(sessionIndex, topic, to: .selective(seen: topics[topic].heads, after: 0), &turn)
+        }
+    }
+
     /// Delivers a message to one subscriber, unless the message is silent, the subscriber may not read it, or its
     /// filters do not match.
     mutating func deliverIfSelected(
         _ item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
         _ turn: inout Turn
     ) {
-        let sight = item.isSilent ? .hidden : visibility(of: item, selected.message, sessionIndex)
+        let isExcluded = !item.isSnapshot && selected.message.excludedSession == sessions[sessionIndex].name
+        let sight = item.isSilent || isExcluded ? .hidden : visibility(of: item, selected.message, sessionIndex)
         var item = item
         var isShown = false
         switch sight {

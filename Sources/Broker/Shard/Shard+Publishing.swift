@@ -43,7 +43,9 @@ extension Shard {
             source: publish.isFromDatabase ? "database" : sessions[sessionIndex].name, messageID: publish.messageID,
             timeToLive: publish.timeToLive, payload: payload,
             needsOwnRecord: publish.acknowledgement == .replicated, isAwaited: publish.acknowledgement.waits,
-            row: row)
+            row: row,
+            metadata: MessageMetadata(
+                contentType: publish.contentType, headers: publish.headers, excludedSession: publish.excludedSession))
         let waitsForRow = row != nil && (draft.endsRow || removals[publish.topic] != nil)
         if waitsForRow || publish.acknowledgement.waits { sessions[sessionIndex].deferReply() }
         if waitsForRow {
@@ -115,12 +117,16 @@ extension Shard {
         _ publish: Command.Publish, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> Refusal? {
         if let refusal = admit(.publish(publish), sessionIndex, at: turn.now) { return refusal }
-        guard publish.payload.count <= settings.messageBytes else {
+        guard publish.headers.count <= MessageMetadata.headerLimit else {
             return .invalidMessage(
-                "the message has \(publish.payload.count) bytes; it may have at most \(settings.messageBytes)")
+                "the message has \(publish.headers.count) headers; it may have at most \(MessageMetadata.headerLimit)")
+        }
+        let size = publish.payload.count + publish.headers.byteCount
+        guard size <= settings.messageBytes else {
+            return .invalidMessage("the message has \(size) bytes; it may have at most \(settings.messageBytes)")
         }
         if let refusal = checkLength(of: "event", publish.event) ?? checkLength(of: "key", publish.key)
-            ?? checkLength(of: "messageId", publish.messageID)
+            ?? checkLength(of: "messageId", publish.messageID) ?? checkLength(of: "except", publish.excludedSession)
         {
             return refusal
         }

@@ -139,7 +139,7 @@ struct SelectedMessage {
     /// Whether the message matches one of the selectors. nil means that there are no conditions.
     mutating func passes(_ selectors: [Selector]?) -> Bool {
         guard let selectors else { return true }
-        if !isScanned {
+        if !isScanned, message.contentType == .json {
             // If the payload is not valid JSON, no condition on a field matches.
             content = (try? JSONView(parsing: message.payload, depthLimit: 512)).map(JSONMembers.init)
             isScanned = true

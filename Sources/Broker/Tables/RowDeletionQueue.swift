@@ -36,7 +36,7 @@ struct RowDeletionQueue {
 
     mutating func append(_ draft: Draft, _ entry: PublishBatch.Entry) {
         items.append(Item(draft: draft, entry: entry, state: draft.endsRow ? .unread : .ready))
-        byteCount += draft.payload.count
+        byteCount += draft.size
     }
 
     /// The deletions whose rows can be read now, as queue index and row key. A deletion must wait while an earlier
@@ -63,7 +63,7 @@ struct RowDeletionQueue {
     mutating func takeReady() -> [(draft: Draft, entry: PublishBatch.Entry)] {
         let ready = items.prefix { $0.state == .ready }.map { (draft: $0.draft, entry: $0.entry) }
         items.removeFirst(ready.count)
-        byteCount -= ready.reduce(0) { $0 + $1.draft.payload.count }
+        byteCount -= ready.reduce(0) { $0 + $1.draft.size }
         return ready
     }
 }

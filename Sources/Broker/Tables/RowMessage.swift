@@ -19,6 +19,10 @@ struct RowMessage {
         guard publish.timeToLive == nil else {
             throw .invalidMessage("topic \"\(publish.topic)\" is a table, whose rows do not expire: leave \"ttl\" out")
         }
+        guard publish.contentType == .json else {
+            throw .invalidMessage(
+                "topic \"\(publish.topic)\" is a table: its rows must be JSON, not \(publish.contentType)")
+        }
         let view: JSONView
         do throws(JSONError) { view = try JSONView(parsing: publish.payload, depthLimit: 512) } catch {
             throw .invalidMessage("the message is no JSON value: \(error.description)")

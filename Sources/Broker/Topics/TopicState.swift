@@ -31,6 +31,9 @@ struct TopicState {
     /// The sessions that follow the topic, in order.
     var followerSessions: [SessionIndex] { followers.sorted() }
 
+    /// The sessions that follow the topic and meet a condition, in order.
+    func followers(where isIncluded: (SessionIndex) -> Bool) -> [SessionIndex] { followers.filter(isIncluded).sorted() }
+
     /// Returns at most `limit` of the sessions that follow the topic.
     func followers(upTo limit: Int) -> [SessionIndex] { followers.prefix(limit).sorted() }
 

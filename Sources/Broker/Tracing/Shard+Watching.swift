@@ -392,7 +392,9 @@ extension Shard {
                         told.reason = "a message with its messageId was published before, and counts once"
                     }
                     // The data of a row is left out, because the row can have restricted readers.
-                    if draft.row == nil, draft.payload.count <= TraceEvent.dataLimit { told.data = draft.payload }
+                    if draft.row == nil, draft.payload.count <= TraceEvent.dataLimit {
+                        told.data = (draft.metadata?.contentType ?? .json).json(of: draft.payload)
+                    }
                 }
                 report([told], index, &turn)
             }

@@ -105,7 +105,7 @@ package enum LiveCommands {
         // Publishes are by far the most frequent commands, so all attributes are looked up in one pass.
         let fields = try LiveFields(
             attributes.view, "topicName", "topic", "name", "message", "event", "key", "messageId", "ack", "ttl",
-            "readers", "source")
+            "readers", "source", "encoding", "headers", "except")
         let topics = try attributes.topics(fields[0], fields[1], fields[2])
         guard let message = fields[3] else {
             throw .invalidMessage("\"message\" is missing; it may be any JSON value")
@@ -125,6 +125,8 @@ package enum LiveCommands {
         }
         publish.timeToLive = try attributes.integer(fields[8], named: "ttl", in: 1...millisecondLimit)
             .map { .milliseconds($0) }
+        try publish.setContent(message, encoding: fields[11], headers: fields[12])
+        publish.excludedSession = try attributes.string(fields[13], named: "except")
         publish.readers = try RowDraft.Readers(fields[9])
         if let source = try attributes.string(fields[10], named: "source") {
             guard source == "database" else {

@@ -1,3 +1,4 @@
+import Broker
 import JSON
 import Model
 
@@ -29,6 +30,7 @@ enum LiveEvents {
         case .plain, .compact: writer.raw(data(of: message))
         case .base64: writer.string(base64Encode(data(of: message)))
         }
+        if message.metadata != nil { writer.metadata(of: message) }
         if variant == .compact {
             writeOffset(record.partition(of: message), message.offset, to: &writer)
         } else {
@@ -62,7 +64,7 @@ enum LiveEvents {
     ///
     /// For a deleted row, `attributes` holds the row's last value, or `{}` if the node no longer stores that value.
     static func data(of message: Message) -> [UInt8] {
-        guard message.row != nil, let key = message.key else { return message.payload }
+        guard message.row != nil, let key = message.key else { return message.json }
         var writer = JSONWriter(reservingCapacity: message.payload.count + 96)
         writer.beginObject()
         writer.key("type")

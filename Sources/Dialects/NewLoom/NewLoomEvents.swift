@@ -124,18 +124,17 @@ enum NewLoomEvents {
             writer.string(message.event)
             writer.key(endpoint.idKey)
             writer.raw(id)
-            writer.key("data")
-            writer.raw(message.payload)
+            writer.content(of: message)
         }
     }
 
     /// Parses the payload. Accepts deeply nested messages, because all payloads are valid JSON.
     private static func content(of message: Message) -> JSONView? {
-        try? JSONView(parsing: message.payload, depthLimit: 512)
+        try? JSONView(parsing: message.json, depthLimit: 512)
     }
 
     private static func shown(_ payload: JSONView?, _ message: Message) -> [UInt8] {
-        (payload?["content"] ?? payload?["text"]).map { Array($0.bytes) } ?? message.payload
+        (payload?["content"] ?? payload?["text"]).map { Array($0.bytes) } ?? message.json
     }
 
     private static func user(_ message: Message, _ payload: JSONView?) -> String {

@@ -232,8 +232,7 @@ enum RustyDBEvents {
             writer.key(key)
             writer.string(value)
         }
-        writer.key("data")
-        writer.raw(message.payload)
+        writer.content(of: message)
         LiveEvents.writePosition(item.record.partition(of: message), message.offset, item.record.time, to: &writer)
         let optional: [(StaticString, String?)] = [
             ("key", message.key), ("user", message.publisher.isEmpty ? nil : message.publisher),

@@ -154,7 +154,7 @@ package final class RustyDBWatchConversation: Dialect {
             writer.endObject()
             if !message.isRowEnd {
                 writer.key("fullDocument")
-                writer.raw(message.payload)
+                writer.raw(message.json)
             }
             writer.key("clusterTime")
             writer.string(Timestamp.text(time.wall))

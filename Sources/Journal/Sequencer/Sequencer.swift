@@ -109,7 +109,8 @@ package struct Sequencer: Sendable {
             topic: topic.name, generation: topic.generation, offset: offset, event: event, key: draft.key,
             publisher: draft.publisher, source: draft.source, messageID: draft.messageID,
             expiry: draft.timeToLive.map { time.wall + $0 },
-            payload: draft.payload, row: change?.version, formerPayload: change?.formerPayload)
+            payload: draft.payload, row: change?.version, formerPayload: change?.formerPayload, metadata: draft.metadata
+        )
         let copyTime = known.map { timeOfCopy(of: $0, at: time) } ?? time
         append(
             .message(message), slot: Slot(of: topic.name), durability: topic.durability, time: copyTime,

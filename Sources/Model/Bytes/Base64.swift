@@ -64,6 +64,23 @@ package struct Base64URLEncoder {
     }
 }
 
+/// Decodes base64 (RFC 4648 §4), with or without padding. Returns nil for an invalid character or length.
+package func base64Decode(_ text: some BidirectionalCollection<UInt8>) -> [UInt8]? {
+    let padding = text.suffix(2).reversed().prefix { $0 == UInt8(ascii: "=") }.count
+    guard padding == 0 || text.count.isMultiple(of: 4) else { return nil }
+    // Swap the two digits in which the alphabets differ. The digits of base64url then become invalid.
+    return base64URLDecode(
+        text.dropLast(padding).lazy.map { digit in
+            switch digit {
+            case UInt8(ascii: "+"): UInt8(ascii: "-")
+            case UInt8(ascii: "-"): UInt8(ascii: "+")
+            case UInt8(ascii: "/"): UInt8(ascii: "_")
+            case UInt8(ascii: "_"): UInt8(ascii: "/")
+            default: digit
+            }
+        })
+}
+
 /// Decodes base64url without padding. Returns nil for an invalid character or length.
 package func base64URLDecode(_ text: some Sequence<UInt8>) -> [UInt8]? {
     var bytes: [UInt8] = []

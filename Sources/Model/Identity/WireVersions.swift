@@ -10,6 +10,7 @@
 /// - Version 6: one cursor entry can cover several runs of a node.
 /// - Version 7: the names of deleted topics can be replaced by fingerprints; nodes report who is connected to them.
 /// - Version 8: a frame can signal that no publisher is waiting for its records.
+/// - Version 9: content types and headers of messages.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -17,7 +18,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...8)
+    package static let spoken = WireVersions(2...9)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which a registry can contain removed members.
@@ -43,6 +44,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let users: UInt8 = 7
     /// The first version in which a frame can allow its receiver to sync later.
     package static let deferredSyncs: UInt8 = 8
+    /// The first version in which a message can have a content type and headers.
+    package static let contentTypes: UInt8 = 9
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

@@ -7,6 +7,7 @@ package struct MessageSlices {
     package let key: Range<Int>?
     package let publisher: Range<Int>
     package let payload: Range<Int>
+    package private(set) var contentType = ContentType.json
     /// The encoded row data, which ``RowVersion/decode(from:)`` reads; nil if the message is not a row.
     package let row: Range<Int>?
 
@@ -18,7 +19,7 @@ package struct MessageSlices {
     package init?(_ bytes: UnsafeRawBufferPointer, in range: Range<Int>) {
         var walk = Walk(bytes: bytes, position: range.lowerBound, end: range.upperBound)
         // The fields in order: version, kind, origin, slot, position, time, seen.
-        guard range.upperBound <= bytes.count, let version = walk.byte(), version == Record.formatVersion,
+        guard range.upperBound <= bytes.count, let version = walk.byte(), (1...Record.formatVersion).contains(version),
             let kind = walk.byte(), kind == 1, walk.skip(17), walk.varint() != nil, walk.skip(8), walk.varint() != nil,
             walk.run() != nil, walk.varint() != nil, walk.varint() != nil, let event = walk.run(),
             let flags = walk.byte(), flags < 16
@@ -30,6 +31,10 @@ package struct MessageSlices {
         }
         if flags & 2 != 0, walk.run() == nil { return nil }
         if flags & 4 != 0, !walk.skip(8) { return nil }
+        if version == 2 {
+            guard let type = walk.byte().flatMap(ContentType.init), walk.run() != nil else { return nil }
+            contentType = type
+        }
         guard let publisher = walk.run(), walk.run() != nil, let payload = walk.run() else { return nil }
         self.event = event
         self.key = key

@@ -40,11 +40,15 @@ package final class Record: Sendable {
         if case .message(let message) = body { message } else { nil }
     }
 
-    /// The size of a message's payload in bytes; 0 for other records. For a row deletion, includes the row's last
-    /// value.
+    /// The approximate memory use of a header in addition to its text, in bytes.
+    private static let headerOverhead = 64
+
+    /// The memory that a message's payload and headers use, in bytes; 0 for other records. For a row deletion, includes
+    /// the row's last value.
     package var payloadCount: Int {
         guard case .message(let message) = body else { return 0 }
-        return message.payload.count + (message.formerPayload?.count ?? 0)
+        let headers = message.headers.count * Self.headerOverhead
+        return message.size + headers + (message.formerPayload?.count ?? 0)
     }
 
     /// Whether the record is a message of a memory topic. Such records have no position and are not written to disk.
@@ -80,8 +84,9 @@ package final class Message: Sendable, Equatable {
     package let messageID: String?
     /// When the message expires; nil for never.
     package let expiry: WallTime?
-    /// The payload exactly as the publisher sent it: one JSON value.
+    /// The payload exactly as the publisher sent it. It is JSON only if ``contentType`` says so.
     package let payload: [UInt8]
+    package let metadata: MessageMetadata?
     /// The row data if the message belongs to a table; nil otherwise.
     package let row: RowVersion?
     /// For a row deletion: the row's last value, if known. It is sent to peers but never written to disk. Deletion
@@ -91,7 +96,7 @@ package final class Message: Sendable, Equatable {
     package init(
         topic: TopicName, generation: UInt32, offset: UInt64, event: String, key: String?, publisher: String,
         source: String, messageID: String?, expiry: WallTime?, payload: [UInt8], row: RowVersion? = nil,
-        formerPayload: [UInt8]? = nil
+        formerPayload: [UInt8]? = nil, metadata: MessageMetadata? = nil
     ) {
         self.topic = topic
         self.generation = generation
@@ -105,7 +110,21 @@ package final class Message: Sendable, Equatable {
         self.payload = payload
         self.row = row
         self.formerPayload = formerPayload
+        self.metadata = metadata
     }
+
+    package var contentType: ContentType { metadata?.contentType ?? .json }
+
+    package var headers: [MessageHeader] { metadata?.headers ?? [] }
+
+    /// The value of the first header with this name; nil if there is none.
+    package func header(_ name: String) -> [UInt8]? { metadata?.headers.first { $0.name == name }?.value }
+
+    /// The id of a session that does not receive the message; nil if all subscribers receive it.
+    package var excludedSession: String? { metadata?.excludedSession }
+
+    /// The size of the payload and the headers in bytes. Size limits and retention use this number.
+    package var size: Int { payload.count + (metadata?.headerBytes ?? 0) }
 
     /// Compares the fields that every node stores.
     package static func == (left: Message, right: Message) -> Bool {
@@ -113,7 +132,7 @@ package final class Message: Sendable, Equatable {
             || left.topic == right.topic && left.generation == right.generation && left.offset == right.offset
                 && left.event == right.event && left.key == right.key && left.publisher == right.publisher
                 && left.source == right.source && left.messageID == right.messageID && left.expiry == right.expiry
-                && left.payload == right.payload && left.row == right.row
+                && left.payload == right.payload && left.row == right.row && left.metadata == right.metadata
     }
 
     /// Whether the message deletes a table row.
@@ -127,7 +146,7 @@ package final class Message: Sendable, Equatable {
         Message(
             topic: topic, generation: generation, offset: offset, event: event, key: key, publisher: publisher,
             source: source, messageID: messageID, expiry: expiry, payload: self.payload, row: row,
-            formerPayload: payload)
+            formerPayload: payload, metadata: metadata)
     }
 }
 

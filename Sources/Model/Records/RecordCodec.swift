@@ -1,11 +1,13 @@
 extension Record {
-    /// The version of the record format. Every encoded record starts with it.
-    package static let formatVersion: UInt8 = 1
+    /// The newest version of the record format. Every encoded record starts with its version.
+    ///
+    /// Version 2 adds ``MessageMetadata``. All other records still use version 1, so that older nodes can read them.
+    package static let formatVersion: UInt8 = 2
 
     /// Encodes the record; the format is the same on disk and on the wire. The fields are: version, kind, origin,
     /// epoch, slot, position, time, seen, body.
     package func encode(into writer: inout ByteWriter) {
-        writer.u8(Record.formatVersion)
+        writer.u8(message?.metadata == nil ? 1 : 2)
         writer.u8(body.kind)
         writer.u64(origin.node.rawValue)
         writer.u64(origin.epoch.rawValue)
@@ -28,8 +30,9 @@ extension Record {
     /// Decodes one record. Throws if a field is missing, too long or invalid.
     package static func decode(from reader: inout ByteReader) throws(FormatError) -> Record {
         let version = try reader.u8()
-        guard version == formatVersion else { throw .unknownVersion(found: version, known: formatVersion) }
+        guard (1...formatVersion).contains(version) else { throw .unknownVersion(found: version, known: formatVersion) }
         let kind = try reader.u8()
+        guard version == 1 || kind == 1 else { throw .invalid("metadata in a record that is not a message") }
         let origin = try reader.origin()
         guard let slot = Slot(index: try reader.u8()) else { throw .invalid("slot") }
         let position = try reader.ordinal()
@@ -37,7 +40,7 @@ extension Record {
         let seen = try reader.ordinal()
         let body: Body
         switch kind {
-        case 1: body = .message(try Message.decode(from: &reader))
+        case 1: body = .message(try Message.decode(from: &reader, hasMetadata: version == 2))
         case 2: body = .topic(try TopicChange.decode(from: &reader))
         case 3: body = .member(MemberRecord(node: NodeID(rawValue: try reader.u64()), name: try reader.string()))
         case 4: body = .departure(try DepartureRecord.decode(from: &reader))
@@ -72,13 +75,14 @@ extension Message {
         if let key { writer.string(key) }
         if let messageID { writer.string(messageID) }
         if let expiry { writer.u64(UInt64(bitPattern: expiry.milliseconds)) }
+        metadata?.encode(into: &writer)
         writer.string(publisher)
         writer.string(source)
         writer.run(payload)
         row?.encode(into: &writer)
     }
 
-    fileprivate static func decode(from reader: inout ByteReader) throws(FormatError) -> Message {
+    fileprivate static func decode(from reader: inout ByteReader, hasMetadata: Bool) throws(FormatError) -> Message {
         let topic = try reader.topicName()
         let generation = try reader.generation()
         let offset = try reader.ordinal()
@@ -89,11 +93,13 @@ extension Message {
         let key: String? = flags & 1 == 0 ? nil : try reader.string()
         let messageID: String? = flags & 2 == 0 ? nil : try reader.string()
         let expiry: WallTime? = flags & 4 == 0 ? nil : WallTime(milliseconds: Int64(bitPattern: try reader.u64()))
+        let metadata: MessageMetadata? = hasMetadata ? try MessageMetadata.decode(from: &reader) : nil
+        guard flags & 8 == 0 || metadata?.contentType ?? .json == .json else { throw .invalid("row that is not JSON") }
         return Message(
             topic: topic, generation: generation, offset: offset, event: event, key: key,
             publisher: try reader.string(),
             source: try reader.string(), messageID: messageID, expiry: expiry, payload: Array(try reader.run()),
-            row: flags & 8 == 0 ? nil : try RowVersion.decode(from: &reader))
+            row: flags & 8 == 0 ? nil : try RowVersion.decode(from: &reader), metadata: metadata)
     }
 }
 

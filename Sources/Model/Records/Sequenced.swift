@@ -68,6 +68,7 @@ package struct Draft: Sendable {
     package let messageID: String?
     package let timeToLive: Duration?
     package let payload: [UInt8]
+    package let metadata: MessageMetadata?
     /// Whether this node writes a record even if another origin has already published the same message. This is needed
     /// for `replicated`, because a node can count replicas only for its own records.
     package let needsOwnRecord: Bool
@@ -81,7 +82,7 @@ package struct Draft: Sendable {
     package init(
         topic: TopicName, event: String, key: String?, publisher: String, source: String, messageID: String?,
         timeToLive: Duration?, payload: [UInt8], needsOwnRecord: Bool = false, isAwaited: Bool = true,
-        row: RowDraft? = nil
+        row: RowDraft? = nil, metadata: MessageMetadata? = nil
     ) {
         self.topic = topic
         self.event = event
@@ -94,8 +95,12 @@ package struct Draft: Sendable {
         self.needsOwnRecord = needsOwnRecord
         self.isAwaited = isAwaited
         self.row = row
+        self.metadata = metadata
         if messageID != nil { repeatKey = RepeatKey(self) }
     }
+
+    /// The size of the payload and the headers in bytes.
+    package var size: Int { payload.count + (metadata?.headerBytes ?? 0) }
 
     /// Whether the message deletes a table row.
     package var endsRow: Bool { row != nil && payload == Message.null }

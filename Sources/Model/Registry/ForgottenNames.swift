@@ -1,5 +1,3 @@
-import COpenSSL
-
 /// Stands in for the forgotten name of a deleted topic: the first 96 bits of the name's SHA-256 hash.
 ///
 /// Two names never have the same fingerprint by accident, and nobody can find a name with a given fingerprint.
@@ -13,10 +11,7 @@ package struct TopicFingerprint: Hashable, Comparable, Sendable {
     }
 
     package init(_ name: TopicName) {
-        let text = Array(name.text.utf8)
-        var hash = [UInt8](repeating: 0, count: 32)
-        precondition(
-            EVP_Digest(text, text.count, &hash, nil, EVP_sha256(), nil) == 1, "the crypto library has SHA-256")
+        let hash = sha256(Array(name.text.utf8))
         self.init(
             high: hash[..<8].reduce(0) { $0 << 8 | UInt64($1) }, low: hash[8..<12].reduce(0) { $0 << 8 | UInt32($1) })
     }

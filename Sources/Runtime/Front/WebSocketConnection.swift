@@ -156,7 +156,8 @@ final class WebSocketConnection: ClientConnection {
                 loop.counters[.messagesReceived] += 1
                 messageRate.count += 1
                 if isUnauthenticated {
-                    perform(stepsBeforeAuthentication(for: text), &requests)
+                    guard countBeforeAuthentication(text) else { continue }
+                    perform(dialect.stepsBeforeAuthentication(for: text), &requests)
                 } else if let translator, let connection {
                     for request in translator.requests(for: text) { requests.append((connection, request)) }
                 } else {
@@ -164,6 +165,7 @@ final class WebSocketConnection: ClientConnection {
                 }
             case .binary(let bytes):
                 guard stage == .open else { continue }
+                guard !isUnauthenticated || countBeforeAuthentication(bytes) else { continue }
                 guard let steps = dialect.steps(forBinary: bytes) else {
                     writePongs(&pongs, &pongCount)
                     submit(&requests)
@@ -197,12 +199,13 @@ final class WebSocketConnection: ClientConnection {
         submit(&requests)
     }
 
-    private func stepsBeforeAuthentication(for text: [UInt8]) -> [DialectStep] {
-        unauthenticatedBytes += text.count
+    /// Counts a message of an unauthenticated client. Over the limit, closes the connection and returns false.
+    private func countBeforeAuthentication(_ message: [UInt8]) -> Bool {
+        unauthenticatedBytes += message.count
         let limit = AuthenticationGate.totalLimit
-        guard unauthenticatedBytes > limit else { return dialect.stepsBeforeAuthentication(for: text) }
+        guard unauthenticatedBytes > limit else { return true }
         close(.policyViolation, "authenticate first: until then all messages together may have at most \(limit) bytes")
-        return []
+        return false
     }
 
     private func writePongs(_ pongs: inout [UInt8], _ count: inout Int) {
@@ -247,6 +250,9 @@ final class WebSocketConnection: ClientConnection {
         case .send(let text):
             submit(&requests)
             writeReply(frame(opcode, text))
+        case .sendBinary(let bytes):
+            submit(&requests)
+            writeReply(frame(.binary, bytes))
         case .close(let code, let reason):
             submit(&requests)
             close(code: code, reason)
@@ -281,7 +287,7 @@ final class WebSocketConnection: ClientConnection {
     /// Sends a notice for a branch, unless the branch has ended.
     func notify(_ notice: Notice, on branch: BranchID) {
         guard let form = form(of: branch) else { return }
-        if case .event(let item) = notice { return write(frame(.text, form.text(of: item))) }
+        if case .event(let item) = notice { return write(frame(form.body.opcode, form.text(of: item))) }
         performUnrequested(dialect.steps(for: notice, on: branch))
     }
 
@@ -289,7 +295,11 @@ final class WebSocketConnection: ClientConnection {
     private func performUnrequested(_ steps: [DialectStep]) {
         var requests: [(connection: ConnectionID, request: Request)] = []
         for step in steps {
-            if case .send(let text) = step { write(frame(.text, text)) } else { perform(step, .text, &requests) }
+            switch step {
+            case .send(let text): write(frame(.text, text))
+            case .sendBinary(let bytes): write(frame(.binary, bytes))
+            default: perform(step, .text, &requests)
+            }
         }
         submit(&requests)
     }

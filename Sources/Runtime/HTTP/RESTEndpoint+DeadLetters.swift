@@ -95,6 +95,7 @@ extension RESTEndpoint {
         else { throw Refusal.invalidMessage("a record in the dead-letter topic is not a dead letter") }
         var publish = Command.Publish(topic: try RequestReading.topicName(topic), payload: Array(data.bytes))
         publish.event = view["event"]?.string ?? publish.event
+        try publish.setContent(data, encoding: view["encoding"], headers: view["headers"])
         publish.key = message.key
         publish.acknowledgement = .stored
         if deduplicates {

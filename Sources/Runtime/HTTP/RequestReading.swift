@@ -70,6 +70,8 @@ enum RequestReading {
             }
             publish.timeToLive = .milliseconds(Int64(ttl))
         }
+        try publish.setContent(message, encoding: body["encoding"], headers: body["headers"])
+        publish.excludedSession = try string(body, "except")
         publish.readers = try RowDraft.Readers(body["readers"])
         return .publish(publish)
     }

@@ -93,7 +93,7 @@ struct TopicScan {
             guard let message = record.message else { return .gone }
             return .row(
                 MessageRow(
-                    time: place.time, offset: place.offset, partition: partition, payload: message.payload,
+                    time: place.time, offset: place.offset, partition: partition, payload: message.json,
                     key: message.key.map { Array($0.utf8) }, event: Array(message.event.utf8),
                     user: Array(message.publisher.utf8)))
         }
@@ -107,7 +107,8 @@ struct TopicScan {
             }
             found = .row(
                 MessageRow(
-                    time: place.time, offset: place.offset, partition: partition, payload: Array(bytes[slices.payload]),
+                    time: place.time, offset: place.offset, partition: partition,
+                    payload: slices.contentType.json(of: Array(bytes[slices.payload])),
                     key: slices.key.map { Array(bytes[$0]) }, event: wantsEverything ? Array(bytes[slices.event]) : [],
                     user: wantsEverything ? Array(bytes[slices.publisher]) : []))
         }

@@ -106,7 +106,7 @@ final class VirtualConnection {
     private func perform(_ steps: [DialectStep]) {
         for step in steps {
             switch step {
-            case .send(let text): deliver(text)
+            case .send(let text), .sendBinary(let text): deliver(text)
             case .close: loop?.afterEffects { _ in self.end() }
             case .wake(let delay):
                 world.after(delay) { [weak self] in

@@ -85,6 +85,7 @@ extension Record {
     var needs: UInt8 {
         switch body {
         case .departure: WireVersions.departures
+        case .message(let message) where message.metadata != nil: WireVersions.contentTypes
         case .message(let message) where message.row != nil: WireVersions.rows
         case .schedule: WireVersions.schedules
         case .purge: WireVersions.purges

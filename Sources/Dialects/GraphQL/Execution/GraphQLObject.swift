@@ -145,7 +145,9 @@ extension GraphQLObject {
         return switch field {
         case "topic": .text(message.topic.text)
         case "event": .text(message.event)
-        case "data": .json(message.payload)
+        case "data": .json(message.json)
+        case "encoding": .text(message.contentType.encodingName)
+        case "headers": .json(message.headersJSON ?? Message.null)
         case "source": .text(message.source)
         case "user": .text(message.publisher.isEmpty ? nil : message.publisher)
         case "key": .text(message.key)

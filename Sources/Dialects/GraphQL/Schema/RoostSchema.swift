@@ -63,6 +63,10 @@ enum RoostSchema {
           event: String!
           "The message as its publisher sent it."
           data: JSON
+          "How data represents a message that is not JSON: text or base64. Null for JSON."
+          encoding: String
+          "The publisher's headers, as an object of strings."
+          headers: JSON
           "The session that published the message."
           source: String!
           user: String

@@ -41,7 +41,7 @@ extension Entry {
         self.init(
             sequence: sequence, time: record.time, offset: message.offset, expiry: message.expiry?.milliseconds ?? .max,
             segment: segment, position: UInt32(position), size: UInt32(size),
-            payloadSize: UInt32(message.payload.count), flags: [])
+            payloadSize: UInt32(message.size), flags: [])
     }
 }
 

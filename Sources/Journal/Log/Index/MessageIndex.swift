@@ -48,7 +48,7 @@ struct MessageIndex: Sendable {
         guard
             append(
                 message, of: sequenced.record, sequence: sequenced.sequence, segment: 0, position: 0,
-                size: message.payload.count, holeAfter: nil)
+                size: message.size, holeAfter: nil)
         else { return (false, 0) }
         ring!.append(sequenced)
         var change = RecordRun.cost(of: sequenced.record)

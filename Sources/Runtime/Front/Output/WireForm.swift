@@ -57,7 +57,7 @@ extension FrontLoop {
         guard case .frame(let encoding, let window) = forms[Int(form)] else { return nil }
         return exchange.bytes(of: item.sequence, in: forms[Int(form)]) {
             counters[.encodings] += 1
-            return compressor.frame(.text, encoding.encode(item), window: window, counting: &counters)
+            return compressor.frame(encoding.opcode, encoding.encode(item), window: window, counting: &counters)
         }
     }
 
@@ -93,7 +93,8 @@ extension FrontLoop {
                 body = form.body.encode(item)
                 bodies[form.body] = body
             }
-            let frame = compressor.frame(.text, form.text(around: body), window: client.window, counting: &counters)
+            let frame = compressor.frame(
+                form.body.opcode, form.text(around: body), window: client.window, counting: &counters)
             frames[place] = frame
             client.enqueue(frame)
         }
@@ -106,6 +107,10 @@ extension FrontLoop {
         forms.append(form)
         return WireForm.Index(forms.count - 1)
     }
+}
+
+extension EventEncoding {
+    var opcode: Opcode { isBinary ? .binary : .text }
 }
 
 /// The key under which a branch's frame is cached. Branches with equal keys share the frame.

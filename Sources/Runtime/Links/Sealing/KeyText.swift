@@ -8,7 +8,7 @@ func keyBytes(_ text: some StringProtocol) -> [UInt8]? {
     if characters.count.isMultiple(of: 2), characters.count != 44, let bytes = hexadecimalBytes(characters) {
         return bytes
     }
-    return base64Bytes(characters)
+    return base64Decode(characters)
 }
 
 private func hexadecimalBytes(_ characters: [UInt8]) -> [UInt8]? {
@@ -27,15 +27,4 @@ private func digit(_ character: UInt8) -> UInt8? {
     case UInt8(ascii: "A")...UInt8(ascii: "F"): character - UInt8(ascii: "A") + 10
     default: nil
     }
-}
-
-private func base64Bytes(_ characters: [UInt8]) -> [UInt8]? {
-    let padding = characters.reversed().prefix { $0 == UInt8(ascii: "=") }.count
-    let digits = characters.dropLast(padding)
-    guard padding <= 2, !digits.isEmpty, digits.count % 4 != 1 else { return nil }
-    guard padding == 0 || (digits.count + padding) % 4 == 0 else { return nil }
-    // Translate to base64url to reuse its decoder. Also map `-` and `_` to `+` and `/`, so that the decoder rejects
-    // them.
-    let swapped = Dictionary(uniqueKeysWithValues: zip("+/-_".utf8, "-_+/".utf8))
-    return base64URLDecode(digits.map { swapped[$0] ?? $0 })
 }

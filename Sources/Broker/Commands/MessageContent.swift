@@ -1,0 +1,112 @@
+import JSON
+import Model
+
+extension ContentType {
+    /// Chooses the type for a payload from a protocol that does not state one: JSON if the bytes are one JSON value,
+    /// text if they are UTF-8, and bytes otherwise.
+    package init(detecting payload: [UInt8]) {
+        if (try? JSONView(parsing: payload)) != nil {
+            self = .json
+        } else {
+            self = String(validating: payload, as: UTF8.self) == nil ? .bytes : .text
+        }
+    }
+
+    /// Returns a payload as one JSON value: JSON unchanged, text as a string, and bytes as a base64 string.
+    package func json(of payload: [UInt8]) -> [UInt8] {
+        guard self != .json else { return payload }
+        var writer = JSONWriter(reservingCapacity: payload.count / 3 * 4 + 8)
+        writer.string(self == .text ? String(decoding: payload, as: UTF8.self) : base64Encode(payload))
+        return writer.bytes
+    }
+
+    /// The value of `encoding` in JSON protocols; nil for JSON.
+    package var encodingName: String? {
+        switch self {
+        case .json: nil
+        case .text: "text"
+        case .bytes: "base64"
+        }
+    }
+}
+
+extension Message {
+    /// The payload as one JSON value.
+    package var json: [UInt8] { contentType.json(of: payload) }
+
+    /// The headers that clients may see, as a JSON object; nil if there are none. Of several headers with the same name,
+    /// it contains the first.
+    package var headersJSON: [UInt8]? {
+        guard headers.contains(where: { !$0.isReserved }) else { return nil }
+        var writer = JSONWriter()
+        var names: Set<[UInt8]> = []
+        writer.beginObject()
+        for header in headers where !header.isReserved && names.insert(Array(header.name.utf8)).inserted {
+            writer.key(header.name)
+            writer.string(String(decoding: header.value, as: UTF8.self))
+        }
+        writer.endObject()
+        return writer.bytes
+    }
+}
+
+extension JSONWriter {
+    /// Writes the field `data`, followed by `encoding` and `headers` if the message needs them.
+    package mutating func content(of message: Message) {
+        key("data")
+        raw(message.json)
+        metadata(of: message)
+    }
+
+    /// Writes the fields `encoding` and `headers` if the message needs them.
+    package mutating func metadata(of message: Message) {
+        if let encoding = message.contentType.encodingName {
+            key("encoding")
+            string(encoding)
+        }
+        if let headers = message.headersJSON {
+            key("headers")
+            raw(headers)
+        }
+    }
+}
+
+extension Command.Publish {
+    /// Applies the fields `encoding` and `headers` of a JSON request. `message` is the value that `encoding` describes.
+    package mutating func setContent(_ message: JSONView, encoding: JSONView?, headers: JSONView?) throws(Refusal) {
+        if let headers, !headers.isNull { self.headers = try Self.headers(in: headers) }
+        guard let encoding, !encoding.isNull else { return }
+        guard encoding.isString("text") || encoding.isString("base64") else {
+            throw .invalidMessage("\"encoding\" must be \"text\" or \"base64\"; leave it out for a JSON message")
+        }
+        guard let text = message.stringBytes else {
+            throw .invalidMessage("a message with an \"encoding\" must be a string")
+        }
+        if encoding.isString("text") {
+            (payload, contentType) = (Array(text), .text)
+        } else if let bytes = base64Decode(text) {
+            (payload, contentType) = (bytes, .bytes)
+        } else {
+            throw .invalidMessage("the message is not valid base64 (RFC 4648 §4)")
+        }
+    }
+
+    private static func headers(in object: JSONView) throws(Refusal) -> [MessageHeader] {
+        let wrong = Refusal.invalidMessage(
+            "\"headers\" must be an object with string values, and with names that do not start with a colon")
+        guard object.kind == .object else { throw wrong }
+        guard object.bytes.count <= headersJSONLimit else {
+            throw .invalidMessage(
+                "\"headers\" has \(object.bytes.count) bytes; it may have at most \(headersJSONLimit)")
+        }
+        return try object.members().map { member throws(Refusal) in
+            guard let value = member.value.stringBytes else { throw wrong }
+            let header = MessageHeader(name: member.key, value: Array(value))
+            guard !header.isReserved else { throw wrong }
+            return header
+        }
+    }
+
+    /// The size limit of the JSON object `headers` in bytes. It bounds the work of splitting the object.
+    private static let headersJSONLimit = 65_536
+}

@@ -1,0 +1,90 @@
+/// What a message's payload contains.
+package enum ContentType: UInt8, Sendable {
+    /// One JSON value.
+    case json
+    /// UTF-8 text.
+    case text
+    /// Any bytes.
+    case bytes
+}
+
+/// A name and a value that travel with a message, such as an MQTT user property or a Centrifugo tag.
+package struct MessageHeader: Equatable, Sendable {
+    package let name: String
+    package let value: [UInt8]
+
+    package init(name: String, value: [UInt8]) {
+        self.name = name
+        self.value = value
+    }
+
+    /// Whether the name starts with a colon. A protocol sets such headers for its own use. Clients cannot set them, and
+    /// other protocols do not show them.
+    package var isReserved: Bool { name.utf8.first == UInt8(ascii: ":") }
+}
+
+/// The fields that a plain JSON message does not need. They are a separate object to keep plain messages small.
+package final class MessageMetadata: Equatable, Sendable {
+    package let contentType: ContentType
+    /// In the publisher's order. A name may occur more than once.
+    package let headers: [MessageHeader]
+    /// The id of a session that does not receive the message, on any node; nil if all subscribers receive it.
+    package let excludedSession: String?
+    /// The size of all header names and values in bytes.
+    package let headerBytes: Int
+
+    /// The maximum number of headers in a message.
+    package static let headerLimit = 256
+
+    /// Returns nil for a plain JSON message.
+    package convenience init?(contentType: ContentType, headers: [MessageHeader] = [], excludedSession: String? = nil) {
+        guard contentType != .json || !headers.isEmpty || excludedSession != nil else { return nil }
+        self.init(contentType, headers, excludedSession)
+    }
+
+    private init(_ contentType: ContentType, _ headers: [MessageHeader], _ excludedSession: String?) {
+        self.contentType = contentType
+        self.headers = headers
+        self.excludedSession = excludedSession
+        headerBytes = headers.byteCount
+    }
+
+    package static func == (left: MessageMetadata, right: MessageMetadata) -> Bool {
+        left.contentType == right.contentType && left.headers == right.headers
+            && left.excludedSession == right.excludedSession
+    }
+
+    /// Writes the content type, and then the other fields as one run of bytes, which readers can skip.
+    func encode(into writer: inout ByteWriter) {
+        var fields = ByteWriter(reservingCapacity: headerBytes + 64)
+        fields.u8(excludedSession == nil ? 0 : 1)
+        if let excludedSession { fields.string(excludedSession) }
+        fields.varint(UInt64(headers.count))
+        for header in headers {
+            fields.string(header.name)
+            fields.run(header.value)
+        }
+        writer.u8(contentType.rawValue)
+        writer.run(fields.bytes)
+    }
+
+    static func decode(from reader: inout ByteReader) throws(FormatError) -> MessageMetadata {
+        guard let type = ContentType(rawValue: try reader.u8()) else { throw .invalid("content type") }
+        var fields = ByteReader(try reader.run())
+        let excluded: String? = try fields.count(upTo: 1) == 0 ? nil : try fields.string()
+        var headers: [MessageHeader] = []
+        for _ in 0..<(try fields.count(upTo: headerLimit)) {
+            headers.append(MessageHeader(name: try fields.string(), value: Array(try fields.run())))
+        }
+        try fields.requireEnd()
+        guard let metadata = MessageMetadata(contentType: type, headers: headers, excludedSession: excluded) else {
+            throw .invalid("empty message metadata")
+        }
+        return metadata
+    }
+}
+
+extension [MessageHeader] {
+    /// The size of all names and values in bytes.
+    package var byteCount: Int { reduce(0) { $0 + $1.name.utf8.count + $1.value.count } }
+}
