@@ -49,7 +49,7 @@ private final class Reader {
         case .opened: break
         case .subscriptionEnded, .refused, .figures, .figuresEnded, .tokenExpiring, .draining, .presence,
             .presenceCount,
-            .typing, .request, .work:
+            .typing, .request, .work, .consumer:
             complaints.append("unexpected \(Words.of(notice))")
         }
     }

@@ -37,6 +37,8 @@ package enum Command: Sendable {
     indirect case reply(RequestReply)
     /// Acknowledges a queue group message. The value is the `ackId` that came with the message.
     case acknowledge(UInt64)
+    /// Opens, changes or closes a durable consumer, or acknowledges one of its deliveries.
+    indirect case consumer(ConsumerCommand)
     /// Describes the cluster as this node sees it. Every user may see this.
     case cluster
     /// Returns the node's metrics. Needs permission to monitor.

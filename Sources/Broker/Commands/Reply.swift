@@ -28,6 +28,7 @@ package enum Reply: Sendable {
     indirect case requested(RequestProgress)
     /// Confirms a group member's acknowledgement. The value is the `ackId`.
     case acknowledged(UInt64)
+    indirect case consumer(ConsumerReply)
     indirect case authenticated(Principal)
     indirect case cluster(ClusterSummary)
     indirect case figures(StatusReport)
@@ -59,7 +60,7 @@ extension Reply {
             (.history, .history), (.row, .row), (.query, .rows), (.cancelQuery, .queriesCancelled),
             (.authenticate, .authenticated), (.presence, .presence), (.setPresence, .presenceSet),
             (.typing, .typingNoted), (.request, .requested), (.reply, .requested), (.acknowledge, .acknowledged),
-            (.cluster, .cluster),
+            (.cluster, .cluster), (.consumer, .consumer),
             (.figures, .figures), (.followFigures, .followingFigures), (.trace, .traced), (.ping, .pong):
             true
         default: false
@@ -132,6 +133,8 @@ package enum Notice: Sendable {
     indirect case request(RequestNotice)
     /// A message for this connection as a member of a queue group.
     indirect case work(DeliveryNotice)
+    /// A delivery or other news from the session's durable consumer.
+    indirect case consumer(ConsumerNotice)
     /// An error that concerns the connection as a whole, not a particular request.
     case refused(Refusal)
     /// The node's metrics, sent once a second.

@@ -76,6 +76,7 @@ extension Shard {
         case .reply(let reply): requests.reply(reply, reference, sessions[sessionIndex].participant, &turn)
         case .acknowledge(let number):
             memberships.acknowledge(number, reference, sessions[sessionIndex].participant, &turn)
+        case .consumer: turn.refuse(.notSupported("this node has no durable consumers"), connection, reference)
         case .cluster, .figures, .followFigures:
             askForReport(request.command, reference, sessionIndex, &turn)
         case .trace(let trace): startTrace(trace, reference, sessionIndex, &turn)

@@ -240,7 +240,7 @@ package final class GraphQLConversation: Dialect {
             return operation.follows(exactly: topic) ? fail(id, refusal) : []
         case .figures(let report): return [.send(operation.update(report.figures))]
         case .figuresEnded(let refusal): return fail(id, refusal)
-        case .event, .opened, .typing, .request, .work, .refused, .tokenExpiring, .draining: return []
+        case .event, .opened, .typing, .request, .work, .consumer, .refused, .tokenExpiring, .draining: return []
         }
     }
 
@@ -256,7 +256,8 @@ package final class GraphQLConversation: Dialect {
             return [.send(GraphQLMessage.ping(code: refusal.code, message: refusal.sentence, time: nil))]
         case .tokenExpiring(let time):
             return [.send(GraphQLMessage.ping(code: "AUTH_EXPIRING", message: "the token expires soon", time: time))]
-        case .event, .gap, .cursor, .subscriptionEnded, .presence, .presenceCount, .typing, .request, .work, .figures,
+        case .event, .gap, .cursor, .subscriptionEnded, .presence, .presenceCount, .typing, .request, .work, .consumer,
+            .figures,
             .figuresEnded,
             .draining:
             return []

@@ -101,7 +101,7 @@ package enum LiveCommands {
         return conditions
     }
 
-    private static func publish(_ attributes: LiveAttributes, hasID: Bool) throws(Refusal) -> [Command] {
+    static func publish(_ attributes: LiveAttributes, hasID: Bool) throws(Refusal) -> [Command] {
         // Publishes are by far the most frequent commands, so all attributes are looked up in one pass.
         let fields = try LiveFields(
             attributes.view, "topicName", "topic", "name", "message", "event", "key", "messageId", "ack", "ttl",

@@ -65,6 +65,7 @@ enum LiveNotices {
         case .presenceCount(let topic, let count): LivePresence.count(topic, count)
         case .typing(let event): LivePresence.typing(event)
         case .work(let work): LiveGroups.text(work, variant)
+        case .consumer(let notice): LiveConsumers.text(notice, variant)
         case .request(let request): LiveRequests.text(request, variant)
         case .refused(let refusal):
             frame("error") { writer in

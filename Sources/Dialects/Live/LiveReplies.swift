@@ -10,6 +10,12 @@ enum LiveReplies {
         case .refused(let refusal): Self.refusal(refusal, to: reference)
         case .requested(.part(let topic, let payload, let source, let time)):
             LiveRequests.part(topic, payload, source, time, to: reference, variant)
+        case .consumer(.subscribed(let results)):
+            if case .failure(let refusal)? = results.first {
+                Self.refusal(refusal, to: reference)
+            } else {
+                success(reference) { data(of: reply, variant, to: &$0) }
+            }
         default: success(reference) { data(of: reply, variant, to: &$0) }
         }
     }
@@ -89,6 +95,7 @@ enum LiveReplies {
         case .presenceSet(let topic), .typingNoted(let topic): name(topic, nil, to: &writer)
         case .requested(let progress): LiveRequests.write(progress, to: &writer)
         case .acknowledged(let number): LiveGroups.write(acknowledged: number, to: &writer)
+        case .consumer(let reply): LiveConsumers.write(reply, to: &writer)
         case .authenticated(let principal): LiveNotices.write(principal, to: &writer)
         case .queriesCancelled(let count):
             writer.key("cancelled")

@@ -173,6 +173,7 @@ package final class RustyDBConversation: Dialect {
             return [.end(branch), .send(replies.refusal(refusal, id: reference.id))]
         case .unsubscribed, .published, .topicCreated, .topicChanged, .topicDestroyed, .topics, .topic, .permission,
             .history, .row, .rows, .queriesCancelled, .presence, .presenceSet, .typingNoted, .requested, .acknowledged,
+            .consumer,
             .authenticated, .cluster, .figures, .traced,
             .pong:
             return [.send(replies.text(reply, to: reference))]
@@ -191,7 +192,8 @@ package final class RustyDBConversation: Dialect {
         case .figuresEnded(let refusal):
             subscriptions.remove(branch)
             return [.end(branch), .send(replies.refusal(refusal, id: id))]
-        case .event, .opened, .presence, .presenceCount, .typing, .request, .work, .refused, .tokenExpiring, .draining:
+        case .event, .opened, .presence, .presenceCount, .typing, .request, .work, .consumer, .refused, .tokenExpiring,
+            .draining:
             return []
         }
     }
@@ -205,7 +207,8 @@ package final class RustyDBConversation: Dialect {
             return [.send(replies.refusal(refusal, id: nil, type: refusal.isOfAuthentication ? "auth_error" : "error"))]
         case .tokenExpiring(let time): return [.send(replies.expiring(time))]
         case .draining(let retryAfter, let nodes): return [.send(replies.draining(retryAfter, nodes))]
-        case .event, .gap, .cursor, .subscriptionEnded, .presence, .presenceCount, .typing, .request, .work, .figures,
+        case .event, .gap, .cursor, .subscriptionEnded, .presence, .presenceCount, .typing, .request, .work, .consumer,
+            .figures,
             .figuresEnded:
             return []
         }

@@ -1,0 +1,170 @@
+import Model
+
+/// A request about the session's consumer.
+///
+/// A consumer is a named set of subscriptions, with a position in each topic and a window of unacknowledged messages.
+/// It can outlive its connection and continue on any node. A session holds at most one consumer. All commands except
+/// ``open(_:)`` are refused until the reply to `open` has been sent.
+package enum ConsumerCommand: Sendable {
+    /// Creates or resumes a consumer. If another connection holds it, on any node, that connection loses it first.
+    case open(ConsumerOptions)
+    /// Adds subscriptions. Each replaces the subscription with the same ``ConsumerSubscription/id``. The topics need
+    /// not exist.
+    case subscribe([ConsumerSubscription])
+    case unsubscribe([ConsumerSubscription.ID])
+    /// Completes a delivery and frees its number.
+    case acknowledge(UInt16)
+    /// Confirms that the client has an exactly-once delivery. ``ConsumerNotice/released(_:)`` follows when this fact is
+    /// replicated. The client then acknowledges the delivery.
+    case confirmReceipt(UInt16)
+    /// Delivers a message that the protocol has read itself, such as a retained message. The delivery carries `tag`,
+    /// which has 1 to 255 bytes.
+    case enqueue(Sequenced, DeliveryGuarantee, tag: [UInt8])
+    /// Replaces the protocol's own state, at most 64 KiB. The reply is sent when the state is replicated.
+    case setState([UInt8])
+    /// Releases the consumer. `expiry` replaces ``ConsumerOptions/expiry`` unless it is nil. A connection that ends
+    /// without this command keeps its expiry and its will.
+    case close(expiry: Duration?, keepsWill: Bool)
+}
+
+/// How a session opens a consumer.
+package struct ConsumerOptions: Sendable {
+    /// 1 to 1,024 bytes. Each user has separate names, so nobody can open another user's consumer.
+    package var name: String
+    /// Whether an existing consumer continues. If false, it is discarded.
+    package var resumes: Bool
+    /// How long the consumer is kept without a connection. With zero, its position is never stored.
+    package var expiry: Duration
+    /// The maximum number of unacknowledged deliveries. Values above 1,000 count as 1,000.
+    package var window: Int
+    /// When an unacknowledged message is sent again on the same connection; nil for never.
+    package var ackTimeout: Duration?
+    /// The header with which a publisher lowers the guarantee of a message. Its first byte is the raw value of a
+    /// ``DeliveryGuarantee``. Messages without it get the guarantee of the subscription.
+    package var guaranteeHeader: String?
+    package var will: LastWill?
+
+    package init(name: String, resumes: Bool, expiry: Duration, window: Int) {
+        self.name = name
+        self.resumes = resumes
+        self.expiry = expiry
+        self.window = window
+    }
+}
+
+/// A message that the cluster publishes after a consumer has lost its connection, or its node.
+package struct LastWill: Sendable {
+    /// The permission to publish it is checked when the consumer is opened. At most 128 KiB.
+    package var message: Command.Publish
+    /// The will is dropped if the consumer is resumed within this time. It is published earlier if the consumer ends.
+    package var delay: Duration
+
+    package init(_ message: Command.Publish, delay: Duration) {
+        self.message = message
+        self.delay = delay
+    }
+}
+
+/// How hard a consumer tries to deliver a message. The raw values are MQTT's QoS levels.
+package enum DeliveryGuarantee: UInt8, Comparable, Sendable {
+    /// The delivery is complete when it is sent.
+    case unacknowledged
+    /// The message is delivered again until the client acknowledges it.
+    case atLeastOnce
+    /// The delivery's number is replicated before it is sent, so the client can recognize every repeat.
+    case exactlyOnce
+
+    package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
+}
+
+/// One subscription of a consumer.
+package struct ConsumerSubscription: Equatable, Sendable {
+    package struct ID: Hashable, Sendable {
+        package let filter: TopicFilter
+        /// Consumers with the same filter and group share the messages: each goes to one of them. nil for no group.
+        package let group: String?
+
+        package init(_ filter: TopicFilter, group: String? = nil) {
+            self.filter = filter
+            self.group = group
+        }
+    }
+
+    package let id: ID
+    /// In a group, `exactlyOnce` counts as `atLeastOnce`.
+    package let guarantee: DeliveryGuarantee
+    /// Whether messages that the consumer's own connection published are left out.
+    package let skipsOwn: Bool
+    /// The protocol's own options, at most 1,024 bytes. They are stored, and returned with each delivery.
+    package let options: [UInt8]
+
+    package init(_ id: ID, guarantee: DeliveryGuarantee, skipsOwn: Bool = false, options: [UInt8] = []) {
+        self.id = id
+        self.guarantee = id.group == nil ? guarantee : min(guarantee, .atLeastOnce)
+        self.skipsOwn = skipsOwn
+        self.options = options
+    }
+}
+
+/// The answer to a ``ConsumerCommand``.
+package enum ConsumerReply: Sendable {
+    case opened(OpenedConsumer)
+    /// For each subscription, in order: whether it is new, or why it was refused.
+    case subscribed([Result<Bool, Refusal>])
+    /// For each subscription, in order: whether it existed.
+    case unsubscribed([Bool])
+    /// Answers all other commands.
+    case done
+}
+
+/// A consumer that a session has just opened. Its unacknowledged deliveries follow, in their original order.
+package struct OpenedConsumer: Sendable {
+    package let isResumed: Bool
+    /// Stays the same when the consumer is resumed, and differs from that of earlier consumers with the same name.
+    package let generation: UInt64
+    package let subscriptions: [ConsumerSubscription]
+    /// The value of the last ``ConsumerCommand/setState(_:)``.
+    package let state: [UInt8]
+
+    package init(isResumed: Bool, generation: UInt64, subscriptions: [ConsumerSubscription], state: [UInt8]) {
+        self.isResumed = isResumed
+        self.generation = generation
+        self.subscriptions = subscriptions
+        self.state = state
+    }
+}
+
+/// What a consumer tells its session.
+package enum ConsumerNotice: Sendable {
+    case delivery(ConsumerDelivery)
+    /// The message with this number will never be sent again. Repeated after a resume until it is acknowledged.
+    case released(UInt16)
+    /// Another connection has opened the consumer. This session no longer holds it.
+    case takenOver
+}
+
+/// A message for a consumer.
+package struct ConsumerDelivery: Sendable {
+    package let item: Sequenced
+    /// The number that acknowledges the delivery, from 1. It has no meaning if the guarantee is `unacknowledged`.
+    package let number: UInt16
+    package let guarantee: DeliveryGuarantee
+    /// Whether the message may have been sent before.
+    package let isRedelivery: Bool
+    /// The subscriptions that match. The message is delivered once for all of them, and once more for each group.
+    package let subscriptions: [ConsumerSubscription]
+    /// The tag of ``ConsumerCommand/enqueue(_:_:tag:)``; empty for other messages.
+    package let tag: [UInt8]
+
+    package init(
+        item: Sequenced, number: UInt16, guarantee: DeliveryGuarantee, isRedelivery: Bool,
+        subscriptions: [ConsumerSubscription], tag: [UInt8] = []
+    ) {
+        self.item = item
+        self.number = number
+        self.guarantee = guarantee
+        self.isRedelivery = isRedelivery
+        self.subscriptions = subscriptions
+        self.tag = tag
+    }
+}
