@@ -196,13 +196,19 @@ package struct ControlPlane {
                 effects.append(.replication(effect))
                 continue
             }
-            effects.append(
-                .presence(
-                    shifts.map {
-                        PresenceEvent(
-                            $0.what, $0.key, $0.entry, node: name(of: $0.node), id: $0.node, count: $0.count)
-                    }))
+            effects.append(.presence(shifts.map { event(of: $0) }))
         }
+    }
+
+    private func event(of shift: PresenceShift) -> PresenceEvent {
+        PresenceEvent(
+            shift.what, shift.key, shift.entry, node: name(of: shift.node), id: shift.node, count: shift.count,
+            isNewUser: shift.isNewUser, departedUser: shift.departedUser)
+    }
+
+    /// The counted subscriptions of the peers, for an event loop that started after they were announced.
+    package var peerSubscribers: [PresenceEvent] {
+        replication.presence.peerEntries.filter { $0.key.place.kind == .subscribers }.map { event(of: $0) }
     }
 
     private func name(of node: NodeID) -> String {
@@ -213,15 +219,15 @@ package struct ControlPlane {
     /// The clients in a topic on all living nodes. If there are more than `limit`, returns only the count.
     package func presence(of topic: TopicName, limit: Int) -> PresenceList {
         let count = replication.memberCount(of: topic)
-        guard count <= limit else { return PresenceList(members: [], count: count) }
-        let members = replication.members(of: topic).map {
+        let members = (count <= limit ? replication.members(of: topic) : []).map {
             PresenceList.Member(node: name(of: $0.node), connection: $0.connection, entry: $0.entry)
         }
         return PresenceList(
             members: members.sorted {
                 ($0.entry.since.milliseconds, $0.node, $0.connection)
                     < ($1.entry.since.milliseconds, $1.node, $1.connection)
-            }, count: count)
+            }, count: count, userCount: replication.presence.userCount(in: topic),
+            subscribers: replication.presence.count(of: PresenceScope(kind: .subscribers, topic: topic)))
     }
 
     private mutating func changed(

@@ -18,6 +18,15 @@ package protocol Dialect: AnyObject {
     /// If false, the upgrade request fails with an HTTP status.
     var explainsRefusals: Bool { get }
 
+    /// Returns the principal with which the session opens, or the reason to refuse the client. Protocols with their own
+    /// credentials can overrule the node.
+    ///
+    /// - Parameter verdict: the result of checking the upgrade request's token, cookie and origin.
+    func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal>
+
+    /// Translates the WebSocket close code with which the node ends the connection, such as 1012 for a drain.
+    func closeCode(for code: UInt16, reason: String) -> UInt16
+
     /// Requests that the conversation makes automatically once the client is authenticated, such as an endpoint's
     /// implicit subscription.
     func initialRequests() -> [Request]
@@ -65,6 +74,10 @@ extension Dialect {
     package var messageLimit: Int? { nil }
 
     package var explainsRefusals: Bool { false }
+
+    package func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal> { verdict }
+
+    package func closeCode(for code: UInt16, reason: String) -> UInt16 { code }
 
     package func initialRequests() -> [Request] { [] }
 

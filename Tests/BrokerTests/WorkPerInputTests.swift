@@ -34,8 +34,8 @@ struct WorkPerInputTests {
         case .row: .row
         case .query: .query
         case .cancelQuery: .cancelQuery
-        case .authenticate: .authenticate
-        case .presence: .listPresence
+        case .authenticate, .assume: .authenticate
+        case .presence, .watchOccupancy: .listPresence
         case .setPresence: .setPresence
         case .typing: .typing
         case .request: .request

@@ -84,6 +84,7 @@ package struct AccessPolicy: Equatable, Sendable {
     package func refusal(
         of action: AccessAction, on name: TopicName, _ topic: TopicDefinition?, for principal: Principal
     ) -> Refusal? {
+        if principal.hasGrant(to: action, name), topic?.allows(action, principal) ?? true { return nil }
         guard isWithinClaim(action, name, principal) else { return refusal(action, name.text, principal) }
         // The audit log is only useful if operators cannot write to it.
         if action == .write, name == .audit { return .permissionDenied(action: action.rawValue, topic: name.text) }
@@ -221,6 +222,19 @@ package struct AccessPolicy: Equatable, Sendable {
 
     private func refusal(_ action: AccessAction, _ topic: String, _ principal: Principal) -> Refusal {
         principal.isAnonymous ? .authenticationRequired : .permissionDenied(action: action.rawValue, topic: topic)
+    }
+}
+
+extension Principal {
+    /// Whether ``Principal/grants`` allows the action. No grant applies to the audit log.
+    func hasGrant(to action: AccessAction, _ name: TopicName) -> Bool {
+        guard !grants.isEmpty, let rights = grants[name], name != .audit else { return false }
+        return switch action {
+        case .read: rights.contains(.read)
+        case .write: rights.contains(.write)
+        case .create: rights.contains(.create)
+        case .consume, .manage, .monitor: false
+        }
     }
 }
 

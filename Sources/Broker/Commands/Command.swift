@@ -23,6 +23,14 @@ package enum Command: Sendable {
     case cancelQuery([UInt8])
     /// Replaces the session's principal with that of a new token.
     case authenticate(token: String)
+    /// Replaces the session's principal with one that the protocol has verified itself. Takes effect before the next
+    /// request. Answered by ``Reply/authenticated(_:)``.
+    indirect case assume(Principal)
+    /// Reports the counted subscriptions of each topic as ``Notice/presenceCount(_:_:)``: now, and whenever the topic
+    /// becomes occupied or vacant. Replaces the previous list. Answered by ``Reply/pong`` after the first reports.
+    ///
+    /// No permission is checked, so the protocol must have verified the client's claim to the list.
+    case watchOccupancy([TopicName])
     /// Lists who is present in a topic.
     case presence(TopicName)
     /// Sets the state that this connection shows to other members of a topic: one JSON value, or empty for none.
@@ -70,6 +78,7 @@ package enum Command: Sendable {
         /// The queue group that the connection joins. Only allowed with an exact topic name, and without `since` or
         /// conditions.
         package var group: GroupOptions?
+        package var channel = ChannelOptions()
 
         package init(
             filters: [TopicFilter], conditions: [Condition] = [], since: Since? = nil,
@@ -146,6 +155,8 @@ package enum Command: Sendable {
         package var messageID: String?
         package var acknowledgement: Acknowledgement
         package var timeToLive: Duration?
+        /// If set, a missing topic is created with these settings, provided that the session may create it.
+        package var createsTopic: TopicDefaults?
         /// Who can read the table row that this message writes.
         package var readers = RowDraft.Readers.kept
         /// Whether the change comes from a database that a client mirrors. The message's source is then `database`.

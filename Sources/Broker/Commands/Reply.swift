@@ -61,6 +61,7 @@ extension Reply {
             (.authenticate, .authenticated), (.presence, .presence), (.setPresence, .presenceSet),
             (.typing, .typingNoted), (.request, .requested), (.reply, .requested), (.acknowledge, .acknowledged),
             (.cluster, .cluster), (.consumer, .consumer),
+            (.assume, .authenticated), (.watchOccupancy, .pong),
             (.figures, .figures), (.followFigures, .followingFigures), (.trace, .traced), (.ping, .pong):
             true
         default: false

@@ -52,8 +52,7 @@ package struct Presence {
     /// previous subscription to the same filter.
     package mutating func subscribed(
         _ filter: TopicFilter, _ options: Command.PresenceOptions, before: Command.PresenceOptions,
-        _ participant: Participant,
-        _ turn: inout Turn
+        _ participant: Participant, channel: ChannelOptions = ChannelOptions(), _ turn: inout Turn
     ) {
         guard options != before else { return }
         unsubscribed(filter, before, participant, keepsMember: options == .member, &turn)
@@ -61,10 +60,12 @@ package struct Presence {
         let connection = participant.connection
         if options != .observer { typingObservers.edit(filter) { $0.append(connection) } }
         guard options != .typing, let name = filter.exact else { return }
-        observers[name].append(connection)
+        if !channel.occupancy.contains(.observesUsers) { observers[name].append(connection) }
         guard options == .member else { return }
         announcedCount += 1
-        announce(name, PresenceEntry(user: participant.user, since: turn.now.wall), participant, &turn)
+        let identity = channel.identity ?? MemberIdentity(user: participant.user, state: [])
+        let entry = PresenceEntry(user: identity.user, since: turn.now.wall, state: identity.state)
+        announce(name, entry, participant, &turn)
     }
 
     /// Removes the presence options of a subscription that has ended or changed.
@@ -110,10 +111,11 @@ package struct Presence {
         turn.answer(.presenceSet(name), participant.connection, reference)
     }
 
-    /// Updates a session's presence entries after it has authenticated as a different user.
-    package mutating func userChanged(_ participant: Participant, _ turn: inout Turn) {
+    /// Updates a session's presence entries after it has authenticated as a different user. Members with an identity
+    /// of their own keep it.
+    package mutating func userChanged(_ participant: Participant, from previous: String, _ turn: inout Turn) {
         for (name, entry) in (members[participant.connection] ?? [:]).sorted(by: { $0.key < $1.key })
-        where entry.user != participant.user {
+        where entry.user == previous {
             let renamed = PresenceEntry(user: participant.user, since: entry.since, state: entry.state)
             announce(name, renamed, participant, &turn)
         }

@@ -23,7 +23,10 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         for event in events {
             switch event.key.place.kind {
-            case .member: presence.memberChanged(event, &turn)
+            case .member:
+                presence.memberChanged(event, &turn)
+                occupancy.memberChanged(event, &turn)
+            case .subscribers: occupancy.countChanged(event.key.place.topic, to: event.count, &turn)
             case .typing: typingChanged(event, &turn)
             case .responder: requests.responderChanged(event, &sessions, &turn)
             case .groupMember: groups.memberChanged(event, &topics, &turn)
@@ -46,7 +49,8 @@ extension Shard {
     mutating func listPresence(
         _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        guard authorize(.read, name, reference, sessionIndex, &turn) != nil else { return }
+        guard isWaiting(sessionIndex, for: name) || authorize(.read, name, reference, sessionIndex, &turn) != nil
+        else { return }
         // The answer can be large, so it is queued like a page of history.
         sessions[sessionIndex].deferReply()
         sessions[sessionIndex].reads.enqueue(.presence(reference, name))
@@ -58,13 +62,17 @@ extension Shard {
         _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
-        if let refusal = topics.index(of: name).map({ readRefusal(sessionIndex, $0) }) ?? .topicUnknown(name) {
+        if !isWaiting(sessionIndex, for: name),
+            let refusal = topics.index(of: name).map({ readRefusal(sessionIndex, $0) }) ?? .topicUnknown(name)
+        {
             sessions[sessionIndex].completeDeferredReply()
             return turn.refuse(refusal, connection, reference)
         }
         let id = turn.newRead(for: .presence(connection, reference, name))
         sessions[sessionIndex].reads.readStarted()
-        turn.emit(.presence(id, name, limit: settings.listedMembers))
+        let options = sessions[sessionIndex].subscriptions[TopicFilter(name)]?.occupancy ?? []
+        let limit = options.contains(.observesUsers) ? settings.listedMembersOfUsers : settings.listedMembers
+        turn.emit(.presence(id, name, limit: limit))
     }
 
     /// The answer to a `.presence` effect.

@@ -60,6 +60,9 @@ package struct Session {
         /// Whether the subscription belongs to a member of a queue group. The group then decides which messages it
         /// gets.
         let isMember: Bool
+        /// Whether the subscription remains while its topic does not exist.
+        var waitsForTopic = false
+        var occupancy: OccupancyOptions = []
         /// Start positions in topics that match the wildcard but are not known to this loop yet.
         var pendingCursors: [TopicName: Cursor] = [:]
         /// The excess entries of the cursors from which the subscription started.

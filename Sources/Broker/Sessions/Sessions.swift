@@ -79,10 +79,12 @@ package struct Sessions {
 
     // MARK: Users
 
-    /// Changes the principal of a session.
+    /// Changes the principal of a session. The session keeps its grants, because they belong to its subscriptions.
     package mutating func setPrincipal(_ principal: Principal, of session: SessionIndex) {
         forgetUser(of: session)
+        let grants = self[session].principal.grants
         self[session].principal = principal
+        self[session].principal.grants = grants
         noteUser(of: session)
     }
 

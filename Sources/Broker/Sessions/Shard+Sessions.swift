@@ -36,6 +36,7 @@ extension Shard {
             connection: branch, name: parent.name, principal: parent.principal, dialect: parent.dialect,
             root: connection)
         session.isUnauthenticated = parent.isUnauthenticated
+        session.principal.grants = [:]
         sessions.insert(session)
     }
 
@@ -83,6 +84,7 @@ extension Shard {
         queries.closed(connection, &turn)
         for topic in session.feeds.keys.sorted() { unfollow(sessionIndex, topic, &turn) }
         presence.closed(connection, &turn)
+        occupancy.stopWatching(connection)
         figures.remove(connection)
         for filter in session.subscriptions.keys.sorted() { removeSubscription(sessionIndex, filter, &turn) }
         sessions.remove(sessionIndex)
@@ -102,19 +104,26 @@ extension Shard {
             turn.refuse(refusal, connection, reference)
             // An unauthenticated client has only one attempt.
             if sessions[sessionIndex].isUnauthenticated { endUnauthenticated(sessionIndex, refusal, &turn) }
-        case .success(let principal):
-            let mayDoTheSame =
-                !sessions[sessionIndex].isUnauthenticated && sessions[sessionIndex].principal.hasRights(of: principal)
-            let before = sessions[sessionIndex].principal.user
-            sessions[sessionIndex].isUnauthenticated = false
-            sessions.setPrincipal(principal, of: sessionIndex)
-            turn.cancel(.firstMessage(connection))
-            if principal.user != before { presence.userChanged(sessions[sessionIndex].participant, &turn) }
-            scheduleExpiry(sessionIndex, &turn)
-            turn.answer(.authenticated(principal), connection, reference)
-            // Most clients only renew their token. Their permissions do not change, so no topic needs to be rechecked.
-            if !mayDoTheSame { checkAccess(sessionIndex, &turn) }
+        case .success(let principal): authenticate(sessionIndex, as: principal, reference, &turn)
         }
+    }
+
+    /// Gives a session a verified principal, and answers the request that asked for it.
+    mutating func authenticate(
+        _ sessionIndex: SessionIndex, as principal: Principal, _ reference: RequestReference, _ turn: inout Turn
+    ) {
+        let connection = sessions[sessionIndex].connection
+        let mayDoTheSame =
+            !sessions[sessionIndex].isUnauthenticated && sessions[sessionIndex].principal.hasRights(of: principal)
+        let before = sessions[sessionIndex].principal.user
+        sessions[sessionIndex].isUnauthenticated = false
+        sessions.setPrincipal(principal, of: sessionIndex)
+        turn.cancel(.firstMessage(connection))
+        if principal.user != before { presence.userChanged(sessions[sessionIndex].participant, from: before, &turn) }
+        scheduleExpiry(sessionIndex, &turn)
+        turn.answer(.authenticated(principal), connection, reference)
+        // Most clients only renew their token. Their permissions do not change, so no topic needs to be rechecked.
+        if !mayDoTheSame { checkAccess(sessionIndex, &turn) }
     }
 
     /// Disconnects a client that has not authenticated in time.

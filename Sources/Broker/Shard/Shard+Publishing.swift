@@ -135,7 +135,7 @@ extension Shard {
         }
         let topic: TopicIndex
         do throws(Refusal) {
-            topic = try findOrCreate(publish.topic, toDo: .write, sessionIndex, &turn)
+            topic = try findOrCreate(publish.topic, toDo: .write, defaults: publish.createsTopic, sessionIndex, &turn)
         } catch {
             return error
         }

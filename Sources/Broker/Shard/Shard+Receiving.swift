@@ -72,6 +72,10 @@ extension Shard {
         case .authenticate(let token):
             sessions[sessionIndex].deferReply()
             turn.emit(.verify(connection, reference, token: token))
+        case .assume(let principal): authenticate(sessionIndex, as: principal, reference, &turn)
+        case .watchOccupancy(let names):
+            occupancy.watch(names, for: connection, &turn)
+            turn.answer(.pong, connection, reference)
         case .request(let ask): self.request(ask, reference, sessionIndex, &turn)
         case .reply(let reply): requests.reply(reply, reference, sessions[sessionIndex].participant, &turn)
         case .acknowledge(let number):
@@ -90,7 +94,7 @@ extension Shard {
     /// too many of its requests are pending.
     mutating func admit(_ command: Command, _ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
         switch command {
-        case .ping, .close, .refuse: return nil
+        case .ping, .close, .refuse, .assume: return nil
         default: break
         }
         if sessions[sessionIndex].pendingCount >= settings.pendingRequestsPerConnection { return .rateLimited }

@@ -32,6 +32,7 @@ package struct Shard {
     var figures = FigureFollowers()
     var pacing: Pacing
     var presence: Presence
+    var occupancy: Occupancy
     var requests: RequestRouter
     var groups: QueueGroups
     var memberships: GroupMemberships
@@ -78,6 +79,7 @@ package struct Shard {
         /// A session resumes listing topics.
         case listing(ConnectionID)
         case presenceCount(TopicName)
+        case subscriberCount(TopicName)
         case figures
         /// Some timeouts in ``Expiries`` expire.
         case expiry(MonotonicTime)
@@ -112,6 +114,7 @@ package struct Shard {
         self.place = place
         self.topics = Topics(deliveredThrough: deliveredThrough)
         presence = Presence(settings: settings)
+        occupancy = Occupancy(place: place)
         requests = RequestRouter(settings: settings, place: place)
         groups = QueueGroups(settings: settings, place: place)
         memberships = GroupMemberships(settings: settings, place: place)
@@ -244,6 +247,7 @@ package struct Shard {
             case .typing(let connection, let name): presence.typingIsDue(connection, name, &turn)
             case .listing(let connection): listingIsDue(connection, &turn)
             case .presenceCount(let name): presence.countIsDue(name, &turn)
+            case .subscriberCount(let name): occupancy.reportCount(of: name, &turn)
             case .figures: figures.ask(&turn)
             case .expiry(let time): expire(at: time, &turn)
             case .cutOff(let node): endCutOffRequests(at: node, &turn)

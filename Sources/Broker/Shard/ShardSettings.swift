@@ -45,6 +45,8 @@ package struct ShardSettings: Sendable {
     package var waitingQueryBytesPerConnection = 1 << 20
     /// The maximum number of topics in a reply to a list request; default 10,000.
     package var listedTopics = 10_000
+    /// Topics are created on first use only while the cluster has fewer topics than this; default 1,000,000.
+    package var topicsOnFirstUse = 1_000_000
     /// How many topic names a connection's list requests check before yielding to other connections; default 10,000.
     package var namesPerTurn = 10_000
     /// The maximum payload of a message, in bytes; default 1 MiB.
@@ -64,6 +66,8 @@ package struct ShardSettings: Sendable {
     /// The maximum number of members in a topic for which presence is reported individually; default 200. Above this
     /// limit, clients get only the count.
     package var listedMembers = 200
+    /// The maximum number of members that are listed for a subscriber that observes users; default 10,000.
+    package var listedMembersOfUsers = 10_000
     /// How often clients get the member count of a topic that exceeds ``listedMembers``; default once per second.
     package var presenceCountDelay: Duration = .seconds(1)
     /// The maximum number of presence members, responders and group members that a loop announces; default 20,000.

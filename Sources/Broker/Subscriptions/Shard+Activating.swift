@@ -7,7 +7,10 @@ extension Shard {
         else {
             return
         }
-        guard let topic = topics.index(of: name) else { return abandon(id, .topicUnknown(name), &turn) }
+        guard let topic = topics.index(of: name) else {
+            guard task.waitsForTopic else { return abandon(id, .topicUnknown(name), &turn) }
+            return activateWaiting(id, task, name, sessionIndex, &turn)
+        }
         if let refusal = activationRefusal(task, sessionIndex, topic) { return abandon(id, refusal, &turn) }
         removeTask(id, &turn)
         sessions[sessionIndex].completeDeferredReply()
@@ -21,7 +24,9 @@ extension Shard {
             task.filter, cursors: [(name, summary(of: start, topic, for: task))], recovered: missed == 0, missed: missed
         )
         turn.answer(reply, task.connection, task.reference)
-        presence.subscribed(task.filter, task.presence, before: before, sessions[sessionIndex].participant, &turn)
+        presence.subscribed(
+            task.filter, task.presence, before: before, sessions[sessionIndex].participant, channel: task.channel,
+            &turn)
         if task.responds {
             requests.activateResponder(name, sessions[sessionIndex].participant, &turn)
         } else {
@@ -65,6 +70,9 @@ extension Shard {
                 "this connection's filters already have \(SessionWildcards.shapeLimit) different arrangements of "
                     + "wildcards, which is the maximum: unsubscribe from something, or use a broader filter")
         }
+        if let name = task.filter.exact, let refusal = occupancy.refusal(of: task.channel.occupancy, in: name) {
+            return refusal
+        }
         let limit = settings.subscriptionsPerConnection
         let subscriptions = sessions[sessionIndex].subscriptions
         return subscriptions[task.filter] == nil && subscriptions.count >= limit ? .subscriptionLimit(limit) : nil
@@ -77,7 +85,12 @@ extension Shard {
         let selector = sessions[sessions.root(of: sessionIndex)].selectors.retain(task.selector)
         var subscription = Session.Subscription(
             selector: selector, holdsInterest: task.holdsInterest, presence: task.presence,
-            responds: task.responds, isMember: task.group != nil)
+            responds: task.responds, isMember: task.group != nil, waitsForTopic: task.waitsForTopic,
+            occupancy: task.channel.occupancy)
+        if let name = task.filter.exact {
+            let old = sessions[sessionIndex].subscriptions[task.filter]?.occupancy ?? []
+            occupancy.change(name, of: task.connection, from: old, to: subscription.occupancy, &turn)
+        }
         if task.filter.exact == nil, let cursors = task.since?.cursors {
             subscription.pendingCursors = cursors.filter {
                 task.filter.matches($0.key) && topics.index(of: $0.key) == nil

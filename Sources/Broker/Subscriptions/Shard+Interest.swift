@@ -8,7 +8,11 @@ extension Shard {
     mutating func holdInterest(of sessionIndex: SessionIndex, inMemoryTopic topic: TopicIndex, _ turn: inout Turn) {
         let definition = topics[topic].definition
         guard definition.durability == .memory else { return }
-        let filter = TopicFilter(definition.name)
+        holdInterest(of: sessionIndex, in: TopicFilter(definition.name), &turn)
+    }
+
+    /// Asks the other nodes to forward the messages of a session's subscription, unless they were asked already.
+    mutating func holdInterest(of sessionIndex: SessionIndex, in filter: TopicFilter, _ turn: inout Turn) {
         guard sessions[sessionIndex].subscriptions[filter]?.holdsInterest == false else { return }
         sessions[sessionIndex].subscriptions[filter]!.holdsInterest = true
         _ = interests.hold(filter, &turn)

@@ -31,10 +31,15 @@ extension Shard {
     ) {
         let connection = sessions[sessionIndex].connection
         if command.group?.acknowledges == true { groups.forgetUnused(&topics, &turn) }
+        let channel = filter.exact == nil ? ChannelOptions() : command.channel
+        if !channel.grant.isEmpty, let name = filter.exact {
+            sessions[sessionIndex].principal.grants[name] = channel.grant
+        }
         let selector: Selector
         do throws(Refusal) {
             let takesFromOthers = command.group != nil || command.responds
-            try mayFollow(filter, toDo: takesFromOthers ? .consume : .read, sessionIndex, &turn)
+            try mayFollow(filter, toDo: takesFromOthers ? .consume : .read, channel, sessionIndex, &turn)
+            if let refusal = identityRefusal(channel.identity) { throw refusal }
             selector = try wanted.get()
             if let refusal = selectorRefusal(selector, sessionIndex) { throw refusal }
             if let refusal = presence.refusal(of: filter, command.presence, connection, announced: announcedCount) {
@@ -46,6 +51,7 @@ extension Shard {
             if filter.exact == nil || command.filters.count > 1 { try since?.checkForSeveralTopics() }
         } catch {
             noteRefusal(of: filter, error, sessionIndex, &turn)
+            dropUnusedGrant(for: filter, sessionIndex)
             return turn.refuse(error, connection, reference)
         }
         let needsInterest = mayBeInMemory(filter)
@@ -53,7 +59,7 @@ extension Shard {
             connection: connection, reference: reference, filter: filter, selector: selector, since: since,
             entryCount: entries,
             snapshot: command.snapshot, presence: command.presence, responds: command.responds, group: command.group,
-            holdsInterest: needsInterest, isAnnounced: !command.responds && command.group == nil)
+            holdsInterest: needsInterest, channel: channel, isAnnounced: !command.responds && command.group == nil)
         sessions[sessionIndex].deferReply()
         sessions[sessionIndex].pendingCursorEntries += task.entryCount
         let id = turn.nextNumber()
@@ -122,6 +128,10 @@ extension Shard {
         sessions[sessions.root(of: sessionIndex)].selectors.release(removed.selector)
         let participant = sessions[sessionIndex].participant
         presence.unsubscribed(filter, removed.presence, participant, &turn)
+        if let name = filter.exact {
+            occupancy.change(name, of: participant.connection, from: removed.occupancy, to: [], &turn)
+        }
+        dropUnusedGrant(for: filter, sessionIndex)
         if removed.responds, let name = filter.exact { requests.unregisterResponder(name, participant, &turn) }
         if removed.isMember, let name = filter.exact { memberships.leave(name, participant, &turn) }
         if filter.exact == nil { sessions[sessionIndex].wildcards.remove(filter) }
@@ -161,18 +171,24 @@ extension Shard {
         sessions.completeDeferredReply(of: task.connection)
         if let sessionIndex = sessions.index(of: task.connection) {
             noteRefusal(of: task.filter, refusal, sessionIndex, &turn)
+            dropUnusedGrant(for: task.filter, sessionIndex)
         }
         turn.refuse(refusal, task.connection, task.reference)
     }
 
     private mutating func mayFollow(
-        _ filter: TopicFilter, toDo action: AccessAction, _ sessionIndex: SessionIndex, _ turn: inout Turn
+        _ filter: TopicFilter, toDo action: AccessAction, _ channel: ChannelOptions, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
     ) throws(Refusal) {
         guard let name = filter.exact else {
             if let refusal = access.wildcardRefusal(filter, for: sessions[sessionIndex].principal) { throw refusal }
             return
         }
-        let topic = try findOrCreate(name, toDo: action, sessionIndex, &turn)
+        if channel.waitsForTopic, action == .read, find(name, &turn) == nil {
+            if let refusal = refusal(of: .read, on: name, to: sessions[sessionIndex].principal) { throw refusal }
+            return
+        }
+        let topic = try findOrCreate(name, toDo: action, defaults: channel.topicDefaults, sessionIndex, &turn)
         if let refusal = readRefusal(sessionIndex, topic) { throw refusal }
     }
 
@@ -197,7 +213,7 @@ extension Shard {
 
     private func mayBeInMemory(_ filter: TopicFilter) -> Bool {
         guard let name = filter.exact else { return true }
-        return topics[name]?.definition.durability == .memory
+        return topics[name]?.definition.durability != .disk
     }
 
     /// Runs the next setup step of a subscription that is not waiting for a confirmation.

@@ -30,6 +30,7 @@ package struct SubscribeTask {
     let responds: Bool
     let group: Command.GroupOptions?
     let holdsInterest: Bool
+    let channel: ChannelOptions
     /// Whether a majority of the nodes knows the queue group.
     var isGroupRecorded = false
     /// Whether the connection has been announced as a responder or group member. Also true if it needs no announcement.
@@ -42,6 +43,9 @@ package struct SubscribeTask {
     var isFindingStarts = false
     /// The start positions that were found.
     var resolved: [TopicName: (generation: UInt32, page: TopicPage)] = [:]
+
+    /// Whether the subscription does not need its topic to exist. Responders and group members always need it.
+    var waitsForTopic: Bool { channel.waitsForTopic && !responds && group == nil }
 
     /// The start position that was found for a topic; nil if the topic was created later.
     func resolvedPage(of topic: TopicDefinition) -> TopicPage? {

@@ -23,25 +23,31 @@ extension Shard {
         finishWrite(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
     }
 
-    /// Finds a topic, or creates it on first use. Creation needs a matching rule that allows it. The session must also
-    /// be permitted to create the topic and to perform `action`.
+    /// Finds a topic, or creates it on first use. Creation needs a protocol's `defaults`, or a matching rule that
+    /// allows it. The session must also be permitted to create the topic and to perform `action`.
     ///
     /// - Throws: a refusal if the topic does not exist and was not created.
     mutating func findOrCreate(
-        _ name: TopicName, toDo action: AccessAction, _ sessionIndex: SessionIndex, _ turn: inout Turn
+        _ name: TopicName, toDo action: AccessAction, defaults: TopicDefaults? = nil, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
     ) throws(Refusal) -> TopicIndex {
         if let topic = find(name, &turn) { return topic }
         let principal = sessions[sessionIndex].principal
-        guard !name.isSystem, let rule = access.rule(for: name), rule.isCreatedOnUse,
+        let rule = access.rule(for: name)
+        guard !name.isSystem || principal.hasGrant(to: .create, name), defaults != nil || rule?.isCreatedOnUse == true,
             access.refusal(of: .create, on: name, nil, for: principal) == nil,
             access.refusal(of: action, on: name, nil, for: principal) == nil
         else { throw access.refusalOfMissing(name, action, for: principal) }
+        guard topics.count < settings.topicsOnFirstUse else {
+            throw .unavailable(
+                "the cluster has \(topics.count) topics and creates no more on first use: delete unused topics")
+        }
         let creation = TopicCreation(
-            name: name, kind: .stream, durability: rule.durability, owner: rule.owner ?? principal.user,
-            groups: principal.groups,
+            name: name, kind: .stream, durability: rule?.durability ?? defaults?.durability ?? .disk,
+            owner: rule?.owner ?? defaults?.owner ?? principal.user, groups: principal.groups,
             settings: TopicSettings(
-                retention: rule.retention ?? settings.defaultRetention,
-                permission: rule.permission ?? settings.defaultPermission))
+                retention: rule?.retention ?? defaults?.retention ?? settings.defaultRetention,
+                permission: rule?.permission ?? defaults?.permission ?? settings.defaultPermission))
         // Do not create a topic whose permission mask would deny the action to its own creator.
         if let refusal = access.refusal(of: action, on: name, creation.preview, for: principal) { throw refusal }
         let result = ledger.createTopic(creation)

@@ -21,6 +21,7 @@ extension Shard {
             checkReaders(of: letters, &turn)
         }
         joinFollowersOfWildcards(topic, isNew: true, &turn)
+        joinWaiting(topic, &turn)
     }
 
     /// Updates a topic's definition. This happens when its settings change, or when two nodes created the topic
@@ -64,7 +65,9 @@ extension Shard {
         endRemovals(of: name, &turn)
         presence.topicEnded(name, &turn)
         for sessionIndex in topics[topic].followerSessions {
-            if sessions[sessionIndex].subscriptions[TopicFilter(name)] != nil {
+            let waitsForTopic = sessions[sessionIndex].subscriptions[TopicFilter(name)]?.waitsForTopic
+            if waitsForTopic == true { wait(for: name, sessionIndex, &turn) }
+            if waitsForTopic == false {
                 endFeed(sessionIndex, topic, telling: .topicUnknown(name), &turn)
             } else {
                 unfollow(sessionIndex, topic, &turn)

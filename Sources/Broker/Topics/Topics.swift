@@ -23,6 +23,8 @@ package struct Topics {
 
     package init(deliveredThrough: UInt64 = 0) { self.deliveredThrough = deliveredThrough }
 
+    var count: Int { indexes.count }
+
     package func index(of name: TopicName) -> TopicIndex? { indexes[name] }
 
     /// Returns a topic, which must exist.

@@ -7,6 +7,7 @@ package struct PresenceAnnouncements {
     private let node: NodeID
     private var local = LocalPresence()
     private var peers: [NodeID: PeerPresence] = [:]
+    private var users = UserCounts()
     /// Pending confirmations for event loops, ordered by version. Each completes when all reachable members have
     /// received its version.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
@@ -22,8 +23,9 @@ package struct PresenceAnnouncements {
     /// Applies presence changes of this node's clients.
     package mutating func announce(_ changes: [PresenceChange]) -> [PresenceShift] {
         changes.compactMap { change in
+            let previous = local.set[change.key]
             guard let (what, entry) = local.apply(change) else { return nil }
-            return shift(what, change.key, entry, of: node)
+            return shift(what, change.key, entry, replacing: previous, of: node)
         }
     }
 
@@ -93,15 +95,22 @@ package struct PresenceAnnouncements {
 
     private mutating func apply(_ changes: [PresenceChange], of peer: NodeID) -> [PresenceShift] {
         changes.compactMap { change in
+            let previous = peers[peer]?.set[change.key]
             guard let (what, entry) = peers[peer]?.applyWithinLimit(change) else { return nil }
-            return shift(what, change.key, entry, of: peer)
+            return shift(what, change.key, entry, replacing: previous, of: peer)
         }
     }
 
-    private func shift(
-        _ what: PresenceEvent.What, _ key: PresenceKey, _ entry: PresenceEntry, of node: NodeID
+    private mutating func shift(
+        _ what: PresenceEvent.What, _ key: PresenceKey, _ entry: PresenceEntry, replacing previous: PresenceEntry?,
+        of node: NodeID
     ) -> PresenceShift {
-        PresenceShift(what: what, key: key, entry: entry, node: node, count: count(of: key.place))
+        var shift = PresenceShift(what: what, key: key, entry: entry, node: node, count: count(of: key.place))
+        guard key.place.kind == .member else { return shift }
+        // Add before removing, so that a change of state does not look like a departure.
+        if what != .left { shift.isNewUser = users.add(entry.user, to: key.place.topic) }
+        if let user = previous?.user, users.remove(user, from: key.place.topic) { shift.departedUser = user }
+        return shift
     }
 
     // MARK: All clients
@@ -118,6 +127,18 @@ package struct PresenceAnnouncements {
         peers.values.reduce(local.set.count(of: place)) { $0 + $1.set.count(of: place) }
     }
 
+    /// The number of different users among a topic's members, across all nodes.
+    package func userCount(in topic: TopicName) -> Int { users.count(in: topic) }
+
+    /// The entries of all peers, as if they had just been announced. Users are not reported as new.
+    package var peerEntries: [PresenceShift] {
+        peers.sorted { $0.key < $1.key }.flatMap { node, peer in
+            peer.set.sorted.map {
+                PresenceShift(what: .joined, key: $0.key, entry: $0.entry, node: node, count: count(of: $0.key.place))
+            }
+        }
+    }
+
     /// How many entries this node holds: those of its own clients, and those of peers' clients.
     package var counts: (own: Int, peers: Int) { (local.set.count, peers.values.reduce(0) { $0 + $1.set.count }) }
 }
@@ -130,6 +151,10 @@ package struct PresenceShift: Sendable {
     package let node: NodeID
     /// The number of entries in the presence scope, across all nodes, after the change.
     package let count: Int
+    /// See ``PresenceEvent/isNewUser``.
+    package var isNewUser = false
+    /// See ``PresenceEvent/departedUser``.
+    package var departedUser: String?
 }
 
 extension PresenceChange {

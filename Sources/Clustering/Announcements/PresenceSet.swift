@@ -23,7 +23,10 @@ struct PresenceSet: Equatable {
 
     func entries(of place: PresenceScope) -> [String: PresenceEntry] { places[place] ?? [:] }
 
-    func count(of place: PresenceScope) -> Int { places[place]?.count ?? 0 }
+    func count(of place: PresenceScope) -> Int {
+        guard place.kind == .subscribers else { return places[place]?.count ?? 0 }
+        return entries(of: place).values.reduce(0) { $0 + $1.subscribers }
+    }
 
     subscript(key: PresenceKey) -> PresenceEntry? { places[key.place]?[key.connection] }
 
@@ -76,7 +79,7 @@ struct PeerPresence {
     private var coming: PresenceSet?
 
     /// The maximum number of entries of a peer. Further ones are ignored.
-    static let entryLimit = 262_144
+    static let entryLimit = 524_288
 
     /// Accepts changes since version `base`, which the caller must then apply. Returns nil if this node's copy is not
     /// at that version.

@@ -9,6 +9,9 @@ package struct Principal: Equatable, Sendable {
     package let narrowing: TopicNarrowing?
     /// When the token expires; nil for never.
     package let expiry: WallTime?
+    /// Rights on single topics, for example from a signed subscription. They apply whatever the roles and the `topics`
+    /// claim allow. The topic's permission mask must still allow the action.
+    package var grants: [TopicName: TopicRights] = [:]
 
     package init(
         user: String, groups: [String] = [], roles: [String], narrowing: TopicNarrowing? = nil, expiry: WallTime? = nil
@@ -22,10 +25,21 @@ package struct Principal: Equatable, Sendable {
 
     package var isAnonymous: Bool { user.isEmpty }
 
-    /// Whether both principals have the same rights. The expiry does not matter.
+    /// Whether both principals have the same rights. The expiry and the grants do not matter.
     package func hasRights(of other: Principal) -> Bool {
         (user, groups, roles, narrowing) == (other.user, other.groups, other.roles, other.narrowing)
     }
+}
+
+/// What a principal may do with one topic.
+package struct TopicRights: OptionSet, Sendable {
+    package let rawValue: UInt8
+
+    package init(rawValue: UInt8) { self.rawValue = rawValue }
+
+    package static let read = TopicRights(rawValue: 1)
+    package static let write = TopicRights(rawValue: 2)
+    package static let create = TopicRights(rawValue: 4)
 }
 
 /// Topic filters from a token. An action is allowed only on topics that match one of the filters for that action.

@@ -29,10 +29,16 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         case responder = 2
         /// The connection is a member of one of the topic's queue groups. Only nodes use the entry's state.
         case groupMember = 3
+        /// An event loop has counted subscriptions to the topic. The key names the loop instead of a connection.
+        case subscribers = 4
 
         /// The lowest protocol version that supports this kind.
         package var needs: UInt8 {
-            rawValue >= Self.responder.rawValue ? WireVersions.peerMessages : WireVersions.presence
+            switch self {
+            case .member, .typing: WireVersions.presence
+            case .responder, .groupMember: WireVersions.peerMessages
+            case .subscribers: WireVersions.occupancy
+            }
         }
     }
 
@@ -60,6 +66,15 @@ package struct PresenceEntry: Equatable, Sendable {
         self.since = since
         self.state = state
     }
+
+    /// Creates an entry of the kind ``PresenceScope/Kind/subscribers``.
+    package init(subscribers: Int) {
+        let state = withUnsafeBytes(of: UInt32(clamping: subscribers).bigEndian, Array.init)
+        self.init(user: "", since: WallTime(milliseconds: 0), state: state)
+    }
+
+    /// The number of subscriptions in an entry of the kind ``PresenceScope/Kind/subscribers``.
+    package var subscribers: Int { state.prefix(4).reduce(0) { $0 << 8 | Int($1) } }
 }
 
 /// A change to the presence entries of a node.
@@ -83,8 +98,13 @@ package struct PresenceEvent: Equatable, Sendable {
     package let node: String
     /// The id of that node.
     package let nodeID: NodeID
-    /// The number of entries of this kind in the topic on all nodes, after the change.
+    /// The number of entries of this kind in the topic on all nodes, after the change. For the kind
+    /// ``PresenceScope/Kind/subscribers``, the number of subscriptions.
     package let count: Int
+    /// Whether the topic had no member with the entry's user before, on any node.
+    package let isNewUser: Bool
+    /// The user whose last connection has left the topic; nil if there is none.
+    package let departedUser: String?
 
     package enum What: Sendable {
         case joined
@@ -94,7 +114,7 @@ package struct PresenceEvent: Equatable, Sendable {
 
     package init(
         _ what: What, _ key: PresenceKey, _ entry: PresenceEntry, node: String, id: NodeID = NodeID(rawValue: 0),
-        count: Int
+        count: Int, isNewUser: Bool = false, departedUser: String? = nil
     ) {
         self.what = what
         self.key = key
@@ -102,6 +122,8 @@ package struct PresenceEvent: Equatable, Sendable {
         self.node = node
         nodeID = id
         self.count = count
+        self.isNewUser = isNewUser
+        self.departedUser = departedUser
     }
 }
 
@@ -111,6 +133,10 @@ package struct PresenceList: Equatable, Sendable {
     package let members: [Member]
     /// The number of members.
     package let count: Int
+    /// The number of different users among the members.
+    package let userCount: Int
+    /// The number of counted subscriptions to the topic, with or without presence.
+    package let subscribers: Int
 
     package struct Member: Equatable, Sendable {
         package let node: String
@@ -124,8 +150,10 @@ package struct PresenceList: Equatable, Sendable {
         }
     }
 
-    package init(members: [Member], count: Int) {
+    package init(members: [Member], count: Int, userCount: Int = 0, subscribers: Int = 0) {
         self.members = members
         self.count = count
+        self.userCount = userCount
+        self.subscribers = subscribers
     }
 }

@@ -83,7 +83,9 @@ extension FrontLoop {
 
     private func reply(_ connection: ConnectionID, _ reference: RequestReference, _ reply: Reply) {
         switch owner(connection) {
-        case .client(let client): client.reply(reply, to: reference)
+        case .client(let client):
+            if case .authenticated = reply { updateBranches(of: connection) }
+            client.reply(reply, to: reference)
         case .branch(let client, _): client.reply(reply, to: reference)
         case .httpCall(let call):
             guard call.record(reply, to: reference) else { return }

@@ -130,6 +130,8 @@ package final class FrontLoop {
 
     var subscriberCounts: [TopicName: UInt64] { shard.subscriberCounts }
 
+    var occupiedTopics: [TopicName: Int] { shard.occupiedTopics }
+
     // MARK: Input of the shard
 
     /// Opens a session. `principal` is nil if the client has not authenticated yet.
@@ -326,6 +328,11 @@ package final class FrontLoop {
 
     func verified(_ connection: ConnectionID, _ reference: RequestReference, _ result: Result<Principal, Refusal>) {
         shard.verified(connection, reference, result, at: settings.clock(), into: &effects)
+        executeEffects()
+    }
+
+    /// Gives the branches of a connection its new principal.
+    func updateBranches(of connection: ConnectionID) {
         for branch in client(connection)?.branchConnections ?? [] {
             shard.adopt(branch, from: connection, into: &effects)
         }

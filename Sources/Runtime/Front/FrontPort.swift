@@ -108,6 +108,9 @@ package struct FrontPort: Sendable {
     /// Number of subscribed connections for each topic. Topics without subscribers are omitted.
     package func subscriberCounts() async -> [TopicName: UInt64] { await ask { $0.subscriberCounts } ?? [:] }
 
+    /// Number of counted subscriptions of each occupied topic, on all nodes. See ``OccupancyOptions/counted``.
+    func occupiedTopics() async -> [TopicName: Int] { await ask { $0.occupiedTopics } ?? [:] }
+
     /// Lists the loop's client connections starting at an index.
     func connections(from first: UInt32, _ search: ConnectionSearch) async -> ConnectionPage {
         await ask { $0.connections(from: first, search) } ?? ConnectionPage()

@@ -80,7 +80,7 @@ struct UpgradeNegotiator {
         var context = shared.conversation
         context.subprotocol = acceptance.subprotocol
         let dialect = endpoint.open(context)
-        switch principal(head) {
+        switch dialect.principal(given: principal(head)) {
         case .success(let principal): return accept(head, dialect, acceptance, principal)
         case .failure(.authenticationRequired) where dialect.authenticatesByMessage:
             return accept(head, dialect, acceptance, nil)

@@ -416,6 +416,7 @@ final class WebSocketConnection: ClientConnection {
     /// Sends a close frame, and waits for the peer's answer for up to `closeTimeout`.
     private func close(_ code: CloseCode, _ reason: String) {
         guard stage == .open, context != nil else { return }
+        let code = CloseCode(rawValue: dialect.closeCode(for: code.rawValue, reason: reason))
         recordEnd(withCode: code.rawValue, reason)
         releaseOutput()
         writeClose(code, reason)

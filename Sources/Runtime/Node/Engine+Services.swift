@@ -8,6 +8,7 @@ extension Engine: NodeServices {
         loops.add(port, loop: loop)
         ledger.onMailboxFilled(for: loop) { port.wake() }
         control.post(.reportLivingPeers)
+        control.ask({ port.presenceChanged($0.peerSubscribers) }, answer: { _ in })
         return ledger.start(loop, of: settings.loops)
     }
 

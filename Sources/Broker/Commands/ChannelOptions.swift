@@ -1,0 +1,71 @@
+import Model
+
+/// Subscription options for protocols whose clients use channels without creating them first. They apply only to an
+/// exact topic name.
+package struct ChannelOptions: Sendable {
+    package var missingTopic = MissingTopic.refuse
+    /// Rights that the session has on the topic while the subscription lasts. See ``Principal/grants``.
+    ///
+    /// The protocol must have verified the client's claim to them, for example by checking a signature.
+    package var grant: TopicRights = []
+    /// How a topic member is shown to the others; nil to show the session's user.
+    package var identity: MemberIdentity?
+    package var occupancy: OccupancyOptions = []
+
+    package init() {}
+
+    /// What a subscription does if its topic does not exist.
+    package enum MissingTopic: Sendable {
+        /// The subscription is refused, unless a topic rule creates the topic.
+        case refuse
+        /// The topic is created if the session may create it.
+        case create(TopicDefaults)
+        /// The subscription succeeds and creates nothing. It receives all messages once the topic exists, and it
+        /// outlasts the topic's deletion.
+        case wait
+    }
+
+    var waitsForTopic: Bool { if case .wait = missingTopic { true } else { false } }
+
+    var topicDefaults: TopicDefaults? { if case .create(let defaults) = missingTopic { defaults } else { nil } }
+}
+
+/// A protocol's settings for the topics that it creates on first use. A matching ``TopicRule`` takes precedence.
+package struct TopicDefaults: Sendable {
+    package var durability = TopicDefinition.Durability.disk
+    /// nil for the node's default.
+    package var retention: Retention?
+    /// nil for the node's default.
+    package var permission: PermissionMask?
+    /// nil for the session's user.
+    package var owner: String?
+
+    package init() {}
+}
+
+/// The name and the initial state of a topic member.
+package struct MemberIdentity: Equatable, Sendable {
+    package let user: String
+    /// One JSON value, or empty for none. At most ``ShardSettings/presenceStateBytes``.
+    package let state: [UInt8]
+
+    package init(user: String, state: [UInt8]) {
+        self.user = user
+        self.state = state
+    }
+}
+
+/// How a subscription takes part in the cluster-wide counts of its topic.
+package struct OccupancyOptions: OptionSet, Sendable {
+    package let rawValue: UInt8
+
+    package init(rawValue: UInt8) { self.rawValue = rawValue }
+
+    /// The subscription is counted, and all nodes learn each change of the count at once.
+    package static let counted = OccupancyOptions(rawValue: 1)
+    /// The subscriber gets the number of counted subscriptions as ``Notice/presenceCount(_:_:)`` when it changes.
+    package static let observesCount = OccupancyOptions(rawValue: 2)
+    /// The subscriber gets ``Notice/presence(_:)`` only when a user's first connection joins or last connection leaves.
+    /// It gets these events, and the list of members, even above ``ShardSettings/listedMembers``.
+    package static let observesUsers = OccupancyOptions(rawValue: 4)
+}

@@ -1,0 +1,103 @@
+import Model
+
+/// Tracks how many counted subscriptions each topic has in the cluster, and notifies the connections of one event loop
+/// that observe these counts or a topic's users. See ``OccupancyOptions``.
+///
+/// A loop announces one presence entry for each topic, however many of its connections subscribe.
+package struct Occupancy {
+    /// The maximum number of entries that the loops of a node announce together. Further subscriptions are refused.
+    package static let entriesPerNode = 250_000
+    /// The maximum number of topics that a connection watches. Further ones are ignored.
+    package static let watchLimit = 100
+    /// Counts up to this value are reported at once. Larger ones are reported after ``countDelay``.
+    package static let immediateCountLimit = 100
+    package static let countDelay: Duration = .seconds(5)
+
+    private let place: ShardLocation
+    /// The number of counted subscriptions on this loop.
+    private var ownCounts: [TopicName: Int] = [:]
+    /// The number of counted subscriptions on all nodes. Topics without any are left out.
+    package private(set) var counts: [TopicName: Int] = [:]
+    private var countObservers: [TopicName: ConnectionList] = [:]
+    /// The topics whose count is reported after a delay.
+    private var delayed: Set<TopicName> = []
+    private var userObservers: [TopicName: ConnectionList] = [:]
+    /// The connections to notify when a topic becomes occupied or vacant.
+    private var watchers: [TopicName: ConnectionList] = [:]
+    private var watched: [ConnectionID: [TopicName]] = [:]
+
+    package init(place: ShardLocation) { self.place = place }
+
+    // MARK: This loop's connections
+
+    /// Returns the reason why a subscription with these options cannot be added.
+    package func refusal(of options: OccupancyOptions, in name: TopicName) -> Refusal? {
+        let limit = Self.entriesPerNode / place.loops
+        guard options.contains(.counted), ownCounts[name] == nil, ownCounts.count >= limit else { return nil }
+        return .presenceLimit(limit)
+    }
+
+    /// Applies a change of a subscription's options. A subscription that does not exist has no options.
+    package mutating func change(
+        _ name: TopicName, of connection: ConnectionID, from old: OccupancyOptions, to new: OccupancyOptions,
+        _ turn: inout Turn
+    ) {
+        let (added, removed) = (new.subtracting(old), old.subtracting(new))
+        if added.contains(.counted) { add(1, to: name, &turn) }
+        if removed.contains(.counted) { add(-1, to: name, &turn) }
+        if added.contains(.observesCount) { countObservers[name].append(connection) }
+        if removed.contains(.observesCount) { countObservers[name].remove(connection) }
+        if added.contains(.observesUsers) { userObservers[name].append(connection) }
+        if removed.contains(.observesUsers) { userObservers[name].remove(connection) }
+    }
+
+    private mutating func add(_ difference: Int, to name: TopicName, _ turn: inout Turn) {
+        let count = ownCounts[name, default: 0] + difference
+        ownCounts[name] = count > 0 ? count : nil
+        let key = PresenceKey(.subscribers, in: name, connection: String(place.loop))
+        turn.emit(.announce([count > 0 ? .set(key, PresenceEntry(subscribers: count)) : .remove(key)]))
+    }
+
+    /// Replaces the topics that a connection watches, and reports their current counts.
+    package mutating func watch(_ names: [TopicName], for connection: ConnectionID, _ turn: inout Turn) {
+        stopWatching(connection)
+        for name in names.prefix(Self.watchLimit) where watchers[name]?.contains(connection) != true {
+            watchers[name].append(connection)
+            watched[connection, default: []].append(name)
+            turn.emit(.notify(connection, .presenceCount(name, counts[name] ?? 0)))
+        }
+    }
+
+    package mutating func stopWatching(_ connection: ConnectionID) {
+        for name in watched.removeValue(forKey: connection) ?? [] { watchers[name].remove(connection) }
+    }
+
+    // MARK: Changes on any node
+
+    package mutating func countChanged(_ name: TopicName, to count: Int, _ turn: inout Turn) {
+        let wasOccupied = counts[name] != nil
+        counts[name] = count > 0 ? count : nil
+        if wasOccupied != (count > 0) { notify(watchers[name], of: .presenceCount(name, count), &turn) }
+        guard countObservers[name] != nil else { return }
+        if count <= Self.immediateCountLimit {
+            reportCount(of: name, &turn)
+        } else if delayed.insert(name).inserted {
+            turn.schedule(.subscriberCount(name), at: turn.now.monotonic + Self.countDelay)
+        }
+    }
+
+    /// Sends a topic's current count to its observers.
+    package mutating func reportCount(of name: TopicName, _ turn: inout Turn) {
+        if delayed.remove(name) != nil { turn.cancel(.subscriberCount(name)) }
+        notify(countObservers[name], of: .presenceCount(name, counts[name] ?? 0), &turn)
+    }
+
+    package func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
+        guard event.isNewUser || event.departedUser != nil else { return }
+        notify(userObservers[event.key.place.topic], of: .presence(event), &turn)
+    }
+
+    private func notify(_ connections: ConnectionList?, of notice: Notice, _ turn: inout Turn) {
+        for connection in connections ?? ConnectionList() { turn.emit(.notify(connection, notice)) }
+    }
+}

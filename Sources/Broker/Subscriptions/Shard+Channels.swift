@@ -1,0 +1,77 @@
+import Model
+
+// The parts of subscribing that depend on ``ChannelOptions``.
+
+extension Shard {
+    /// The number of counted subscriptions of each occupied topic, on all nodes.
+    package var occupiedTopics: [TopicName: Int] { occupancy.counts }
+
+    /// Returns the reason why a member cannot have this identity.
+    func identityRefusal(_ identity: MemberIdentity?) -> Refusal? {
+        guard let identity else { return nil }
+        guard identity.state.count > settings.presenceStateBytes else { return checkLength(of: "user", identity.user) }
+        return .invalidMessage(
+            "the member's info has \(identity.state.count) bytes; it may have at most \(settings.presenceStateBytes)")
+    }
+
+    /// Removes a session's grant for a topic, unless the session is subscribed or subscribing to it.
+    mutating func dropUnusedGrant(for filter: TopicFilter, _ sessionIndex: SessionIndex) {
+        guard !sessions[sessionIndex].principal.grants.isEmpty, let name = filter.exact,
+            sessions[sessionIndex].subscriptions[filter] == nil, sessions[sessionIndex].tasks[filter] == nil
+        else { return }
+        sessions[sessionIndex].principal.grants[name] = nil
+    }
+
+    /// Whether a session is subscribed to a topic that does not exist, and may still read it.
+    func isWaiting(_ sessionIndex: SessionIndex, for name: TopicName) -> Bool {
+        subscriptions.waiting(for: name).contains(sessions[sessionIndex].connection)
+            && refusal(of: .read, on: name, to: sessions[sessionIndex].principal) == nil
+    }
+
+    /// Makes a subscription live although its topic does not exist.
+    mutating func activateWaiting(
+        _ id: SubscribeTask.ID, _ task: SubscribeTask, _ name: TopicName, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) {
+        let denial = refusal(of: .read, on: name, to: sessions[sessionIndex].principal)
+        if let refusal = denial ?? limitRefusal(task, sessionIndex) { return abandon(id, refusal, &turn) }
+        removeTask(id, &turn)
+        sessions[sessionIndex].completeDeferredReply()
+        let before = register(task, sessionIndex, &turn)
+        wait(for: name, sessionIndex, &turn)
+        let reply = Reply.subscribed(task.filter, cursors: [(name, Cursor())], recovered: true, missed: 0)
+        turn.answer(reply, task.connection, task.reference)
+        presence.subscribed(
+            task.filter, task.presence, before: before, sessions[sessionIndex].participant, channel: task.channel,
+            &turn)
+    }
+
+    /// Makes a subscription wait until its topic is created.
+    mutating func wait(for name: TopicName, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        subscriptions.wait(sessions[sessionIndex].connection, for: name)
+        // The topic may be created as a memory topic, whose first messages are forwarded only on request.
+        holdInterest(of: sessionIndex, in: TopicFilter(name), &turn)
+    }
+
+    /// Makes the sessions that waited for a new topic follow it from its beginning.
+    mutating func joinWaiting(_ topic: TopicIndex, _ turn: inout Turn) {
+        let name = topics[topic].name
+        for connection in subscriptions.takeWaiting(for: name) {
+            guard let sessionIndex = sessions.index(of: connection) else { continue }
+            if let refusal = readRefusal(sessionIndex, topic) {
+                endFeed(sessionIndex, topic, telling: refusal, &turn)
+            } else if sessions[sessionIndex].feeds[topic] == nil {
+                followFromBeginning(sessionIndex, topic, &turn)
+            }
+        }
+    }
+
+    private mutating func followFromBeginning(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+        // Messages can reach this node before the creation of their topic.
+        guard !topics[topic].heads.offsets.isEmpty else { return follow(sessionIndex, topic, from: Cursor(), &turn) }
+        let stage = TopicFeed.Stage.reading(TopicFeed.Reading(cursor: Cursor(), after: 0))
+        let feed = TopicFeed(selectors: selectors(sessionIndex, topics[topic].name), stage: stage)
+        startFeed(feed, sessionIndex, topic, &turn)
+        continueCatchUp(sessionIndex, topic, &turn)
+    }
+}
