@@ -42,7 +42,13 @@ struct RecordCodecTests {
                     expiry: random.next() % 2 == 0 ? nil : WallTime(milliseconds: Int64(bitPattern: random.next())),
                     payload: (0..<Int.random(in: 0...40, using: &random)).map { _ in
                         UInt8.random(in: 0...255, using: &random)
-                    }, row: isRow ? row(&random) : nil))
+                    }, row: isRow ? row(&random) : nil,
+                    metadata: MessageMetadata(
+                        contentType: isRow ? .json : [.json, .text, .bytes].randomElement(using: &random)!,
+                        headers: (0..<random.next() % 2 * 3).map {
+                            MessageHeader(name: text(&random), value: [UInt8($0)])
+                        },
+                        excludedSession: random.next() % 4 == 0 ? text(&random) : nil)))
         }
         return Record(
             origin: origin, slot: Slot(index: .random(in: 0...64, using: &random))!, position: random.next() >> 8,

@@ -10,6 +10,9 @@ export interface RoostEvent<Data = any> {
   /** The event's name: `new-message` unless its publisher gave another. */
   event: string;
   data: Data;
+  /** Set if the message is not JSON. `data` is then a string: the text, or the bytes in base64. */
+  encoding?: "text" | "base64";
+  headers?: Record<string, string>;
   /** Unique in the cluster. */
   id: string;
   partition: string;
@@ -82,6 +85,11 @@ export interface PublishOptions {
   key?: string;
   /** Milliseconds after which the message is no longer delivered. */
   ttl?: number;
+  /** Publishes a string as plain text, or as the bytes that it encodes in base64. */
+  encoding?: "text" | "base64";
+  headers?: Record<string, string>;
+  /** The id of a session that must not receive the message. */
+  except?: string;
   /** For a row of a table: who may read it. With `null` it is everybody who may read the table. */
   readers?: { users?: string[]; groups?: string[] } | null;
   /** How long it is tried, in milliseconds: 240,000 unless given. Beyond 5 minutes a message may come twice. */

@@ -123,7 +123,7 @@ export class Roost {
   }
 
   async publish(topicName, message, options = {}) {
-    check(options, "ack, messageId, event, key, ttl, timeout, readers");
+    check(options, "ack, messageId, event, key, ttl, timeout, readers, encoding, headers, except");
     const { timeout = PUBLISH_LIMIT_MS, ...given } = options;
     const attributes = { topicName, message, ack: "accepted", messageId: randomId(), ...given };
     try {

@@ -25,6 +25,10 @@ public struct Event: Sendable {
 
     /// The published data.
     public var data: JSONValue { json["data"] ?? nil }
+    /// The content of a binary message; `nil` for JSON and text.
+    public var bytes: Data? { text("encoding") == "base64" ? text("data").flatMap { Data(base64Encoded: $0) } : nil }
+    /// The publisher's headers, as an object of strings; `nil` if there are none.
+    public var headers: JSONValue? { json["headers"] }
     /// The event's name. Default: `new-message`.
     public var name: String { text("event") ?? "" }
     /// The message's id, unique in the cluster.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import random
 import ssl
 import uuid
@@ -200,17 +201,20 @@ class Roost:
         event: str | None = None,
         key: str | None = None,
         ttl: float | None = None,
+        headers: dict[str, str] | None = None,
         timeout: float = PUBLISH_LIMIT,
     ) -> Published:
         """
-        Publishes a message, and sends it again under its id until a node has answered.
+        Publishes a JSON value or `bytes`, and retries with the same id until a node has answered.
 
         `ack` says what the answer means: `accepted`, `stored` or `replicated`. With `none` there is no answer, and what
         is returned has no place. `event` is the event's name, `key` names a table's row, and after `ttl` seconds the
         message is no longer delivered. Give a `message_id` of your own if the publish must survive this process. A
         message that is tried for more than 5 minutes may arrive twice.
         """
-        optional = {"event": event, "key": key, "ttl": None if ttl is None else round(ttl * 1_000)}
+        optional = {"event": event, "key": key, "ttl": None if ttl is None else round(ttl * 1_000), "headers": headers}
+        if isinstance(message, bytes):
+            message, optional["encoding"] = base64.b64encode(message).decode(), "base64"
         attributes = {
             "topicName": topic,
             "message": message,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass
 from typing import Any, Callable, Union
@@ -20,6 +21,7 @@ class Event:
     topic: str
     #: The event's name: `new-message` unless its publisher gave another.
     event: str
+    #: The JSON value; `str` for a text message, and `bytes` for a binary message.
     data: Any
     #: Unique in the cluster.
     id: str
@@ -39,13 +41,14 @@ class Event:
     #: The queue group that shares the message, and how often it was given out.
     group: str | None = None
     attempt: int | None = None
+    headers: Mapping[str, str] | None = None
 
     @classmethod
     def from_frame(cls, frame: Mapping[str, Any]) -> Event:
         return cls(
             topic=frame["topic"],
             event=frame["event"],
-            data=frame.get("data"),
+            data=base64.b64decode(frame["data"]) if frame.get("encoding") == "base64" else frame.get("data"),
             id=frame["id"],
             partition=frame["partition"],
             offset=frame["offset"],
@@ -57,6 +60,7 @@ class Event:
             revision=frame.get("revision"),
             group=frame.get("group"),
             attempt=frame.get("attempt"),
+            headers=frame.get("headers"),
         )
 
 

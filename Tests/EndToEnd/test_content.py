@@ -1,0 +1,67 @@
+"""Tests messages that are text or bytes, headers, and publishing to all but one connection."""
+
+import base64
+
+import pytest
+
+from cluster import Cluster
+from live import Refused
+
+CONTENTS = [
+    {"data": base64.b64encode(bytes(range(256))).decode(), "encoding": "base64"},
+    {"data": 'not "JSON"\n\x00', "encoding": "text"},
+    {"data": "", "encoding": "base64", "headers": {"trace": "é"}},
+    {"data": {"n": 1}, "headers": {"a": "1", "b": ""}},
+    {"data": "plain"},
+]
+
+
+def contents(events):
+    return [{key: event[key] for key in ("data", "encoding", "headers") if key in event} for event in events]
+
+
+def test_content_is_the_same_on_another_node_and_after_a_crash(connect_client):
+    with Cluster(2) as cluster:
+        writer, reader = connect_client(cluster[0]), connect_client(cluster[1])
+        writer.create("mixed")
+        cluster.await_equal_vectors()
+        reader.subscribe("mixed")
+        for each in CONTENTS:
+            writer.replicate("mixed", each["data"], encoding=each.get("encoding"), headers=each.get("headers"))
+        assert contents(reader.take(len(CONTENTS))) == CONTENTS
+
+        cluster[1].kill()
+        cluster[1].start()
+        assert contents(connect_client(cluster[1]).history("mixed")) == CONTENTS
+        assert contents(cluster[1].get("/api/v1/topics/mixed/messages")["data"]["messages"]) == CONTENTS
+
+
+def test_an_excluded_connection_misses_only_that_message(three, topic, connect_client):
+    writer, excluded, other = connect_client(three[0]), connect_client(three[1]), connect_client(three[1])
+    writer.create(topic)
+    three.await_equal_vectors()
+    excluded.subscribe(topic)
+    other.subscribe(topic)
+    for number in range(7):
+        writer.publish(topic, number, **{"except": excluded.session["data"]["sessionId"] if number % 3 else None})
+    assert [event["data"] for event in excluded.take(3)] == [0, 3, 6]
+    assert [event["data"] for event in other.take(7)] == list(range(7))
+
+
+@pytest.mark.parametrize(
+    ("message", "attributes", "reason"),
+    [
+        ("a", {"encoding": "hex"}, "text"),
+        (1, {"encoding": "text"}, "must be a string"),
+        ("a-_=", {"encoding": "base64"}, "not valid base64"),
+        ("a", {"encoding": "text"}, "must be JSON"),
+        (1, {"headers": {":name": "forged"}}, "colon"),
+        (1, {"headers": {"a": 1}}, "string values"),
+        (1, {"headers": {str(number): "" for number in range(257)}}, "at most 256"),
+    ],
+)
+def test_invalid_content_is_refused(node, topic, connect_client, message, attributes, reason):
+    client = connect_client(node)
+    client.create(topic, kind="table")
+    with pytest.raises(Refused, match=reason):
+        client.publish(topic, message, key="row", **attributes)

@@ -1,0 +1,31 @@
+import Model
+import Testing
+
+@Suite("An escaped topic name")
+struct TopicEscapingTests {
+    @Test(
+        "changes only what Roost forbids",
+        arguments: [
+            ("a/b c/é", "a/b c/é"), ("dialog#1,2", "dialog%231%2C2"), ("50%/a%20b", "50%/a%20b"), ("%2C", "%252C"),
+            ("é/e\u{301}", "é/e%CC%81"), ("\u{85}+", "%C2%85%2B"),
+        ])
+    func examples(name: String, escaped: String) throws {
+        #expect(try TopicName(escaping: name).text == escaped)
+    }
+
+    @Test("is different for different names, and restores every name that fits", arguments: [1 as UInt64, 2])
+    func roundTrip(seed: UInt64) throws {
+        var random = RandomSource(seed: seed)
+        let parts = [
+            "%", "2", "C", "5", ",", "#", "/", "~", "e", "\u{301}", "é", "😀", String(repeating: "x", count: 124),
+        ]
+        var names: [TopicName: [UInt8]] = [:]
+        for _ in 0..<3_000 {
+            let name = (0...random.next() % 9).map { _ in parts.randomElement(using: &random)! }.joined()
+            let (topic, bytes) = (try TopicName(escaping: name), Array(name.utf8))
+            let earlier = names.updateValue(bytes, forKey: topic) ?? bytes
+            try #require(earlier == bytes, "seed \(seed): \(name)")
+            try #require(topic.isShortened || Array(topic.unescaped.utf8) == bytes, "seed \(seed): \(name)")
+        }
+    }
+}
