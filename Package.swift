@@ -8,7 +8,7 @@ let nio: [Target.Dependency] = [
 
 let deque: Target.Dependency = .product(name: "DequeModule", package: "swift-collections")
 
-/// Links the Swift standard library and Foundation, with what they in turn consist of, into a program.
+/// Statically links the Swift standard library, Foundation and their dependencies.
 let staticRuntime = [
     "-static-stdlib", "-lFoundation", "-lFoundationInternationalization", "-lFoundationEssentials", "-lCoreFoundation",
     "-l_FoundationICU", "-l_FoundationCShims", "-l_FoundationCollections", "-ldispatch", "-lBlocksRuntime",
@@ -40,7 +40,7 @@ let package = Package(
         .systemLibrary(name: "CUring", pkgConfig: "liburing", providers: [.apt(["liburing-dev"])]),
         .systemLibrary(name: "CEpoll"),
 
-        // The cores: they decide and never act.
+        // The core modules contain the logic and perform no I/O.
         .target(name: "Model", dependencies: ["COpenSSL"]),
         .target(name: "JSON"),
         .target(name: "WebSocket", dependencies: ["COpenSSL", "CZlib"]),
@@ -51,8 +51,8 @@ let package = Package(
         .target(name: "Broker", dependencies: ["JSON", "Model", deque]),
         .target(name: "Dialects", dependencies: ["Broker", "JSON", "Model"]),
 
-        // The client for programs in Swift, this one's command line included. Packages elsewhere depend on it, so that nothing
-        // it needs may have unsafe flags.
+        // The Swift client, which the `roost` command also uses. Other packages depend on it, so neither it nor its
+        // dependencies may use unsafe flags.
         .target(
             name: "RoostClient",
             dependencies: nio + [
@@ -61,7 +61,7 @@ let package = Package(
                 .product(name: "NIOSSL", package: "swift-nio-ssl"),
             ]),
 
-        // Clients in other languages, of which a node serves the one that browsers run.
+        // The clients for other languages. The JavaScript client is embedded, so that nodes can serve it to browsers.
         .target(
             name: "Clients",
             exclude: [
@@ -77,7 +77,7 @@ let package = Package(
             ]
         ),
 
-        // The one target that acts.
+        // Runs the core modules and performs all of a node's I/O.
         .target(
             name: "Runtime",
             dependencies: nio + [
@@ -120,8 +120,8 @@ let package = Package(
                 .product(name: "NIOHTTP1", package: "swift-nio"),
                 .product(name: "ArgumentParser", package: "swift-argument-parser"),
             ],
-            // The Swift runtime goes into the program, so that one file is all there is to copy. Only this product is linked
-            // so: the test runner needs the runtime's shared libraries, and one build has to serve both.
+            // Link the Swift runtime statically, so that there is only one file to deploy. The flags apply only to this
+            // target, because the test runner comes from the same build and needs the shared libraries.
             linkerSettings: [.unsafeFlags(staticRuntime, .when(platforms: [.linux]))]
         ),
 

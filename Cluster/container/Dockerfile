@@ -2,8 +2,7 @@
 #   docker build --tag roost --file Cluster/container/Dockerfile .build/package
 FROM debian:12-slim
 
-# The package would create this user itself, but here it has a fixed id, so that you can set the owner of volumes and
-# secrets.
+# Create the user before the package does, to give it a fixed id. Use this id as the owner of volumes and secrets.
 RUN groupadd --gid 6336 roost \
     && useradd --uid 6336 --gid roost --home-dir /var/lib/roost --no-create-home --shell /usr/sbin/nologin roost
 

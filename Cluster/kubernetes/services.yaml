@@ -12,7 +12,7 @@ spec:
     - {name: gossip, port: 7336, protocol: UDP}
     - {name: bus, port: 8336}
 ---
-# The address for clients. It leads only to nodes that are ready.
+# The address for clients. It routes only to nodes that are ready.
 apiVersion: v1
 kind: Service
 metadata:

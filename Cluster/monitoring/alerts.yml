@@ -1,4 +1,4 @@
-# /etc/prometheus/alerts.yml: alerts for operators of Roost. `critical` needs action now, `warning` today.
+# /etc/prometheus/alerts.yml: Roost's alerts. Act on `critical` immediately, and on `warning` the same day.
 groups:
   - name: roost
     rules:

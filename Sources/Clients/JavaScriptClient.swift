@@ -1,6 +1,6 @@
-/// The JavaScript client as it was built into the program: a browser imports it from any node.
+/// The JavaScript client, embedded in the executable so that browsers can import it from any node.
 package enum JavaScriptClient {
-    /// The source files, each with the path at which the others import it.
+    /// The source files and the URL paths that serve them.
     package static let files: [(path: String, content: [UInt8])] = [
         ("/roost.js", PackageResources.roost_js),
         ("/roost/addresses.js", PackageResources.addresses_js),

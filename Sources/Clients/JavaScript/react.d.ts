@@ -1,8 +1,8 @@
 import type { Member, Roost, RoostEvent, Since, Subscription } from "./roost.js";
 
 /**
- * Follows a topic while the component is mounted, and anew when the topic, `since` or `filters` say something else.
- * Without a client or a topic it waits.
+ * Subscribes to a topic while the component is mounted. Resubscribes when the topic, `since` or `filters` change. Waits
+ * while `roost` or `topic` is null or undefined.
  */
 export function useTopic<Data = any>(
   roost: Roost | null | undefined,
@@ -10,13 +10,13 @@ export function useTopic<Data = any>(
   options?: {
     since?: Since;
     filters?: Record<string, unknown>;
-    /** How many events are kept: the newest 1,000 unless given. */
+    /** How many of the newest events to keep. Default: 1,000. */
     limit?: number;
     onEvent?(event: RoostEvent<Data>, subscription: Subscription): void;
   },
 ): { events: RoostEvent<Data>[]; isLive: boolean; error: Error | null };
 
-/** Is a member of a topic while the component is mounted; `state` is what the others see of it. */
+/** Joins a topic as a member while the component is mounted. Other members can see `state`. */
 export function usePresence<State = any>(
   roost: Roost | null | undefined,
   topic: string | null | undefined,

@@ -9,7 +9,7 @@ import { useEffect, useRef, useState } from "react";
 const NOTHING = { events: [], isLive: false, error: null };
 const NOBODY = { members: [], count: 0, typists: [], isLive: false, error: null };
 
-/** Follows a topic while the component is mounted, and anew when the topic, `since` or `filters` say something else. */
+/** Subscribes to a topic while the component is mounted. Resubscribes when the topic, `since` or `filters` change. */
 export function useTopic(roost, topic, { limit = 1_000, onEvent, ...options } = {}) {
   const listener = useRef(onEvent);
   listener.current = onEvent;
@@ -23,7 +23,7 @@ export function useTopic(roost, topic, { limit = 1_000, onEvent, ...options } = 
   return useSubscription(roost, topic, NOTHING, listeners, JSON.stringify([options, limit]));
 }
 
-/** Is a member of a topic while the component is mounted; `state` is what the others see of it. */
+/** Joins a topic as a member while the component is mounted. Other members can see `state`. */
 export function usePresence(roost, topic, state) {
   const subscription = useRef(null);
   const listeners = (update) => ({
@@ -33,15 +33,18 @@ export function usePresence(roost, topic, state) {
   const value = useSubscription(roost, topic, NOBODY, listeners, "", subscription);
   const text = JSON.stringify(state);
   useEffect(() => {
-    // After it has ended there is nobody to say it to.
+    // Ignore failures: the subscription may have just ended.
     if (value.isLive && text !== undefined) subscription.current?.setPresence(JSON.parse(text)).catch(() => {});
   }, [value.isLive, text]);
-  // A failure does not matter: the next key repeats the call, and typing ends by itself.
+  // Ignore failures: the next keystroke repeats the call, and the typing indicator expires automatically.
   const [setTyping] = useState(() => (isTyping) => void subscription.current?.typing(isTyping).catch(() => {}));
   return { ...value, setTyping };
 }
 
-/** Subscribes with the options that `listeners` makes, and anew when `key` is another. Returns what they `update`. */
+/**
+ * Subscribes with the options that `listeners` returns, and resubscribes when `key` changes. Returns the state that the
+ * listeners set through `update`.
+ */
 function useSubscription(roost, topic, empty, listeners, key, current = { current: null }) {
   const [shown, setShown] = useState({ value: empty });
   useEffect(() => {
@@ -62,6 +65,6 @@ function useSubscription(roost, topic, empty, listeners, key, current = { curren
       subscribed.then((subscription) => subscription.unsubscribe(), () => {});
     };
   }, [roost, topic, key]);
-  // The first render with another topic comes before its effect: it is not to show what the last one left.
+  // After the topic changes, React renders once before the effect runs. Hide the old topic's data in that render.
   return shown.roost === roost && shown.topic === topic && shown.key === key ? shown.value : empty;
 }

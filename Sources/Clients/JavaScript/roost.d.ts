@@ -1,4 +1,4 @@
-/** A place in a topic: what has been seen, by partition. For a wildcard it is `{topic: {partition: offset}}`. */
+/** A position in a topic: `{partition: last offset read}`. For a wildcard: `{topic: {partition: offset}}`. */
 export type Cursor = Record<string, number> | Record<string, Record<string, number>>;
 
 /** Where a subscription or a page of history begins. */
@@ -7,7 +7,7 @@ export type Since = "beginning" | Cursor | string | { last: number } | { time: s
 /** One message. */
 export interface RoostEvent<Data = any> {
   topic: string;
-  /** The event's name: `new-message` unless its publisher gave another. */
+  /** The event name that the publisher set. Default: `new-message`. */
   event: string;
   data: Data;
   /** Set if the message is not JSON. `data` is then a string: the text, or the bytes in base64. */
@@ -16,22 +16,22 @@ export interface RoostEvent<Data = any> {
   /** Unique in the cluster. */
   id: string;
   partition: string;
-  /** Dense from 1 in its partition. */
+  /** The message's position in its partition. Offsets start at 1 and are consecutive. */
   offset: number;
   /** ISO 8601 in UTC. */
   timestamp: string;
-  /** The session that published it, or `database`. */
+  /** The id of the publisher's session, or `database`. */
   source: string;
-  /** Who published it; missing where nobody was logged in. */
+  /** The user who published the message. Absent if the publisher was not logged in. */
   user?: string;
   key?: string;
   messageId?: string;
-  /** The queue group that shares the message, and how often it was given out. */
+  /** For queue groups only: the name of the group, and the number of this delivery attempt, starting at 1. */
   group?: string;
   attempt?: number;
 }
 
-/** Messages that will not come. `unannounced` is a jump that the node did not explain. */
+/** A range of messages that will not arrive. `unannounced` means that the node skipped them and gave no reason. */
 export interface Gap {
   topic: string;
   partition: string;
@@ -44,13 +44,16 @@ export interface Gap {
 export interface Member<State = any> {
   /** The `sessionId` of the connection. */
   connection: string;
-  /** `""` where nobody was logged in. */
+  /** The user name. Empty if the connection is not logged in. */
   user: string;
   node: string;
   state?: State;
 }
 
-/** Who is in a topic now, and what has changed since the last call. A topic with more than 200 members has only `count`. */
+/**
+ * A topic's current members, and the changes since the last `onPresence` call. If the topic has more than 200 members,
+ * only `count` is reported.
+ */
 export interface Presence<State = any> {
   members: Member<State>[];
   count: number;
@@ -60,26 +63,26 @@ export interface Presence<State = any> {
 }
 
 export interface SubscribeOptions<Data = any> {
-  /** From now on unless given. */
+  /** Where to start. By default, you receive only new messages. */
   since?: Since;
-  /** `EventType`, or top-level keys of the message, with the value wanted. All must hold. */
+  /** The required values of `EventType` (the event name) or of top-level message fields. All filters must match. */
   filters?: Record<string, unknown>;
   onEvent?(event: RoostEvent<Data>, subscription: Subscription): void;
   onGap?(gap: Gap, subscription: Subscription): void;
-  /** With this or `onTyping` the connection is a member of the topic itself. */
+  /** Called when the members change. Setting this or `onTyping` makes the connection a member of the topic. */
   onPresence?(presence: Presence, subscription: Subscription): void;
-  /** Who types now, other than this connection. */
+  /** Called with the other members who are currently typing. */
   onTyping?(typists: Member[], subscription: Subscription): void;
-  /** The subscription has ended against your will: its topic is gone, or may no longer be read. */
+  /** Called if an error ends the subscription, for example if the topic is deleted or you lose read permission. */
   onEnd?(error: RoostError, subscription: Subscription): void;
-  /** How long the first subscribe may take, in milliseconds. */
+  /** The timeout of the `subscribe` call, in milliseconds. */
   timeout?: number;
 }
 
 export interface PublishOptions {
-  /** What the answer means; `accepted` unless given. With `none` there is no answer. */
+  /** The acknowledgement level to wait for. Default: `accepted`. With `none`, the node sends no acknowledgement. */
   ack?: "none" | "accepted" | "stored" | "replicated";
-  /** Your own id, if a publish must survive this process; else a random one. */
+  /** The id used to detect duplicates. Default: a random id. Set it to retry safely after your process restarts. */
   messageId?: string;
   event?: string;
   key?: string;
@@ -90,9 +93,9 @@ export interface PublishOptions {
   headers?: Record<string, string>;
   /** The id of a session that must not receive the message. */
   except?: string;
-  /** For a row of a table: who may read it. With `null` it is everybody who may read the table. */
+  /** Who may read this table row. `null` means everyone who may read the table. */
   readers?: { users?: string[]; groups?: string[] } | null;
-  /** How long it is tried, in milliseconds: 240,000 unless given. Beyond 5 minutes a message may come twice. */
+  /** How long to keep retrying, in milliseconds. Default: 240,000. Retries after 5 minutes may cause duplicates. */
   timeout?: number;
 }
 
@@ -118,31 +121,32 @@ export interface Session {
 
 export interface Page {
   messages: RoostEvent[];
-  /** Give it back as `since` for the next page. Missing in pages that go backwards. */
+  /** Pass this as `since` to get the next page. Absent when you page backward. */
   cursor?: Cursor;
   more: boolean;
 }
 
 export interface RoostOptions {
   /**
-   * Addresses of nodes or of a proxy: `localhost:6336`, or with `ws`, `wss`, `http` or `https`. `/live` is added to the
-   * path. A page may leave them out if a node serves it.
+   * The addresses of nodes or of a proxy, such as `localhost:6336`. The scheme can be `ws` (the default), `wss`, `http`
+   * or `https`. The client appends `/live` to the path. In a browser, the default is the page's origin.
    */
   nodes?: string | string[];
   /**
-   * A JSON Web Token, or what fetches a fresh one. It is sent in the first message and never in an address. When the
-   * function fails, waiting calls are refused with `AUTH_FAILED` and the reason, and it is called again later.
+   * A JSON Web Token, or a function that fetches one. The client sends the token in its first message, never in the
+   * URL. If the function fails, the client calls it again later. Pending calls keep waiting if the client has been
+   * connected before. Otherwise, they fail with `AUTH_FAILED`.
    */
   token?: string | (() => string | undefined | Promise<string | undefined>);
-  /** The constructor to use; the global one unless given, or that of the package `ws` where there is none. */
+  /** The WebSocket constructor. Default: the global `WebSocket` if it exists, otherwise the `ws` package. */
   WebSocket?: any;
-  /** Whether the cluster's other nodes are found by themselves. Switch it off behind a load balancer. */
+  /** Whether to discover the cluster's other nodes. Default: `true`. Set it to `false` behind a load balancer. */
   discover?: boolean;
-  /** How long a call may take, in milliseconds, connecting included: 30,000 unless given. */
+  /** The timeout of a call, in milliseconds, including the time to connect. Default: 30,000. */
   timeout?: number;
-  /** How many calls may wait: 10,000 unless given. */
+  /** The maximum number of pending calls. Default: 10,000. */
   outboxLimit?: number;
-  /** A source of chance in [0, 1). */
+  /** Returns a random number in [0, 1), used for reconnect delays. Default: `Math.random`. */
   random?(): number;
 }
 
@@ -150,58 +154,67 @@ export interface RoostEvents {
   /** `connecting`, `connected`, `unauthorized` or `closed`. */
   state: State;
   connected: Session & { url: string };
-  /** A connection, or an attempt to make one, has ended. `node` is missing where there was no session yet. */
+  /** A connection closed, or a connection attempt failed. `node` is absent if no session had started. */
   disconnected: { code: number; reason: string; node?: string; url: string; retryInMs?: number };
   gap: Gap;
-  /** The token ends in 30 s. A function as `token` is called by itself; else call `setToken`. */
+  /** The token expires in 30 seconds. If `token` is a function, the client calls it. Otherwise, call `setToken`. */
   expiring: { expiresAt: string };
-  /** What no call is told: refused tokens, subscriptions that ended without `onEnd`, what your listeners threw. Without a listener it goes to the console. */
+  /**
+   * A background error: a node refused the token, a subscription without `onEnd` failed, or one of your listeners
+   * threw. If there is no `error` listener, the client logs the error to the console.
+   */
   error: Error;
 }
 
 export type State = "connecting" | "connected" | "unauthorized" | "closed";
 
-/** A refusal by a node, or a call that this client gave up. */
+/** An error from a node or from the client. */
 export class RoostError extends Error {
   /** One of the broker's codes, or one of the client's: see the README. */
   code: string;
-  /** Of a failed publish: publish again under it, and the message is not said twice. */
+  /** Set if a publish failed. Retry with this id to avoid a duplicate message. */
   messageId?: string;
 }
 
 export class Subscription {
   readonly topic: string;
-  /** Whether a node delivers to it now. */
+  /** Whether a node is currently delivering messages to this subscription. */
   readonly live: boolean;
-  /** Whether everything since the place at which it began or last resumed could still be had, and how much could not. */
+  /** Whether no messages were lost when the subscription last started or resumed. `missed` counts the lost ones. */
   readonly recovered: boolean;
   readonly missed: number;
-  /** What has been handled, the event of the present `onEvent` included. Keep it, and give it as `since` later. */
+  /** The position after the latest event, even inside its `onEvent` call. Pass it as `since` to resume later. */
   readonly cursor: Cursor;
-  /** No listener is called from now on. Never fails; the other calls are then refused with `CLOSED`. */
+  /** Ends the subscription and stops its callbacks. Never fails. The other methods then fail with `CLOSED`. */
   unsubscribe(): Promise<void>;
-  /** Says something of this client to the other members: any JSON value of at most 1 KiB. It is said anew after a move. */
+  /** Sets the state that other members see: any JSON value up to 1 KiB. The client restores it after reconnecting. */
   setPresence(state: unknown): Promise<void>;
-  /** Says that the user types, or no longer. It ends by itself after 8 s, and with the next message. */
+  /** Turns the typing indicator on or off. It turns off after 8 seconds, or when you publish to the topic. */
   typing(isTyping?: boolean): Promise<void>;
 }
 
-/** A client of one cluster. It begins to connect as soon as it is made, and goes on until `close`. Every call settles. */
+/**
+ * A client for one cluster. It connects immediately, and keeps reconnecting until you call `close`. Every call
+ * eventually resolves or rejects.
+ */
 export class Roost {
   constructor(options?: RoostOptions);
   constructor(nodes: string | string[], options?: RoostOptions);
   readonly state: State;
-  /** What the present node said of the session; null while there is none. */
+  /** The current session, or `null` while disconnected. */
   readonly session: Session | null;
-  /** The addresses that it knows. */
+  /** The known node addresses, including discovered ones. */
   readonly nodes: string[];
-  /** Calls `listener` for every such event; what it returns ends that. */
+  /** Adds an event listener. Returns a function that removes it. */
   on<Name extends keyof RoostEvents>(name: Name, listener: (value: RoostEvents[Name]) => void): () => void;
-  /** Replaces the addresses; the present connection stays. */
+  /** Replaces the node addresses. The current connection stays open. */
   setNodes(nodes: string | string[]): void;
-  /** Goes on with another token, also after a refused one. */
+  /** Replaces the token. Reconnects if the client stopped because its token was refused. */
   setToken(token: RoostOptions["token"]): void;
-  /** Follows a topic or a wildcard, or several; settles once the subscription is live. A function is `onEvent`. */
+  /**
+   * Subscribes to one or more topics or wildcards, and resolves when the subscriptions are active. You can pass an
+   * `onEvent` function instead of the options.
+   */
   subscribe<Data = any>(
     topic: string, options?: SubscribeOptions<Data> | SubscribeOptions<Data>["onEvent"],
   ): Promise<Subscription>;
@@ -209,27 +222,33 @@ export class Roost {
     topics: string[], options?: SubscribeOptions<Data> | SubscribeOptions<Data>["onEvent"],
   ): Promise<Subscription[]>;
   unsubscribe(subscription: Subscription): Promise<void>;
-  /** Publishes a message, and sends it again under its id until a node has answered. */
+  /** Publishes a message. Retries with the same id until a node responds or the timeout expires. */
   publish(topic: string, message: unknown, options?: PublishOptions): Promise<Published>;
-  /** Shares a topic's messages with the group's other members. One is acknowledged when `onEvent` has finished with it. */
+  /** Joins a queue group. Each message goes to one member, and is acknowledged when `onEvent` succeeds. */
   consume<Data = any>(
     topic: string, group: string, onEvent: (event: RoostEvent<Data>, subscription: Subscription) => unknown,
     options?: { ack?: boolean; ackTimeout?: number },
   ): Promise<Subscription>;
-  /** Asks one of a topic's responders; gives its last reply. `RESPONDER_FAILED` says what its function threw. */
+  /**
+   * Sends a request to one of the topic's responders, and returns the last reply. Fails with `RESPONDER_FAILED` if the
+   * responder throws.
+   */
   request<Reply = any>(
     topic: string, message: unknown, options?: { timeout?: number; onReply?(reply: Reply): void },
   ): Promise<Reply>;
-  /** Answers a topic's requests with what `onRequest` returns or throws. `reply` sends parts before that. */
+  /** Answers a topic's requests with the result or error of `onRequest`. Call `reply` to send partial replies. */
   respond(
     topic: string,
     onRequest: (message: any, request: { topic: string; user?: string; reply(part: unknown): Promise<void> }) => unknown,
   ): Promise<Subscription>;
-  /** Reads stored messages: the newest, those from `since` on, or with `before` those that came before one (or its id). */
+  /**
+   * Reads stored messages, by default the newest. Use `since` to page forward, or `before` (an event or its id) to page
+   * backward.
+   */
   history(
     topic: string, options?: { since?: Since; until?: string; before?: RoostEvent | string; limit?: number },
   ): Promise<Page>;
-  /** Who is in a topic, without being a member. */
+  /** Returns a topic's members without joining the topic. */
   presence(topic: string): Promise<{ members?: Member[]; count: number }>;
   setPresence(topic: string, state: unknown): Promise<void>;
   /** Creates a topic. With `existOk`, an existing topic stays as it is, and `created` is false. */
@@ -247,13 +266,16 @@ export class Roost {
   destroyTopic(name: string): Promise<{ topicName: string; destroyed: boolean }>;
   listTopics(options?: { filter?: string; limit?: number; after?: string }): Promise<{ topics: any[]; more: boolean }>;
   getTopic(name: string): Promise<any>;
-  /** How long the node takes to answer, in milliseconds. */
+  /** Returns the round-trip time to the node, in milliseconds. */
   ping(): Promise<number>;
-  /** Any other method of the protocol. With `once` it is not sent again when its node goes: `DISCONNECTED` says so. */
+  /**
+   * Calls any protocol method. If the connection drops before the response, the client resends the call. With `once`,
+   * the call fails with `DISCONNECTED` instead.
+   */
   call(method: string, attributes?: object, options?: { once?: boolean; timeout?: number }): Promise<any>;
-  /** Ends it: what still waits is refused with `CLOSED`. */
+  /** Closes the client. Pending calls fail with `CLOSED`. */
   close(): void;
 }
 
-/** Whether a filter matches a name: `+` is one level, a last `#` the rest. */
+/** Whether a filter matches a topic. `+` matches one level, and a final `#` matches all remaining levels. */
 export function topicMatches(filter: string, topic: string): boolean;

@@ -1,11 +1,11 @@
 /**
- * A client of Roost for browsers, Node and bundlers, without dependencies.
+ * A Roost client for browsers, Node and bundlers, without dependencies.
  *
  *     const roost = new Roost(["ws://a:6336", "ws://b:6336"]);
  *     await roost.subscribe("chat/lobby", { since: { last: 50 }, onEvent: (event) => console.log(event.data) });
  *     await roost.publish("chat/lobby", { text: "Hello" }, { ack: "stored" });
  *
- * What it does is decided in roost/machine.js. This file connects that to WebSockets, timers and promises. The types
+ * The state machine is in roost/machine.js. This file connects it to WebSockets, timers and promises. The types
  * and their descriptions are in roost.d.ts.
  */
 import { RoostError, subscriptionEnded } from "./roost/error.js";
@@ -15,9 +15,9 @@ import { createMachine } from "./roost/machine.js";
 
 export { RoostError, topicMatches };
 
-/** For calls that are not sent again when their node goes. */
+/** Options for calls that must not be resent after a disconnect. */
 const ONCE = { once: true };
-/** What gives Node a WebSocket before version 22. Bundlers are not to look for it, so no import names it directly. */
+/** The WebSocket package for Node before version 22. Importing it through a constant hides it from bundlers. */
 const NODE_SOCKETS = "ws";
 
 export class Subscription extends Follower {
@@ -50,7 +50,7 @@ export class Roost {
   #driver;
 
   constructor(given = {}, more) {
-    const options = given.length === undefined ? given : { ...more, nodes: given }; // addresses have a length
+    const options = given.length === undefined ? given : { ...more, nodes: given }; // strings and arrays are nodes
     check(options, "nodes, token, WebSocket, discover, timeout, outboxLimit, random");
     this.#driver = createDriver({ nodes: globalThis.location?.origin, ...options });
   }
@@ -90,7 +90,7 @@ export class Roost {
     );
     if (!Array.isArray(topics)) return this.#driver.ask("subscribe", new Subscription(this, topics, options));
     return Promise.all(topics.map((topic) => {
-      const own = new Map(Object.entries(options.since ?? {})).get(topic); // of cursors by topic
+      const own = new Map(Object.entries(options.since ?? {})).get(topic); // `since` may have a cursor per topic
       return this.subscribe(topic, Object(own) === own ? { ...options, since: own } : options);
     }));
   }
@@ -168,7 +168,7 @@ export class Roost {
   }
 
   async setPresence(topic, state) {
-    // What the node did not hear any more, the next one is told.
+    // A disconnect is harmless, because the client sends the state again after reconnecting.
     await this.#driver.ask("setPresence", topic, state).catch((error) => {
       if (error.code !== "DISCONNECTED") throw error;
     });
@@ -193,12 +193,12 @@ export class Roost {
 function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
   const machine = createMachine({ random: Math.random, ...options });
   const listeners = new Set(); // [name, function]
-  let attempt; // an object for each connection, from before its token is fetched until it is left
+  let attempt; // identifies the current connection, from fetching its token until disconnecting
   let socket;
   let timer;
   let isActing = false;
 
-  /** Gives the machine one input, and does what follows. Calls from within a listener wait for their turn. */
+  /** Passes an input to the machine and runs its effects. If a listener calls this, the new effects are queued. */
   const step = (input, ...values) => {
     machine.step(clock(), input, ...values);
     if (isActing) return;
@@ -213,7 +213,7 @@ function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
     }
     clearTimeout(timer);
     const wait = machine.deadline - clock();
-    if (wait < Infinity) timer = setTimeout(step, wait); // closed, it keeps no process alive
+    if (wait < Infinity) timer = setTimeout(step, wait); // a closed client has no timer, so Node can exit
   };
 
   const ask = (input, ...values) => new Promise((resolve, reject) => step(input, { resolve, reject }, ...values));
@@ -231,7 +231,7 @@ function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
     async connect(url) {
       const own = (attempt = {});
       const stepOwn = (...input) => attempt === own && step(...input);
-      let meaning = "AUTH_FAILED: no token: "; // of what is thrown
+      let meaning = "AUTH_FAILED: no token: "; // the prefix for an error caught below
       try {
         const fetched = await fetchToken();
         meaning = "";
@@ -247,21 +247,21 @@ function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
         socket.onerror = () => stepOwn("closed", 1006);
         socket.onopen = () => {
           socket.onerror = () => {}; // a close event follows, with the code
-          stepOwn("opened", machine.canRenew ? fetched : token); // the newest
+          stepOwn("opened", machine.canRenew ? fetched : token); // a fixed token may have changed meanwhile
         };
         socket.onmessage = ({ data }) => stepOwn("received", data);
         socket.onclose = ({ code, reason }) => stepOwn("closed", code, reason);
       } catch (error) {
-        if (!meaning) effects.emit("error", error); // of a token the machine tells
+        if (!meaning) effects.emit("error", error); // the machine reports token errors
         stepOwn("closed", 1006, meaning + wordsOf(error));
       }
     },
-    // At once, and without waiting for its close: a half-open socket would take minutes.
+    // Does not wait for the close event, which can take minutes on a half-open socket.
     disconnect() {
       attempt = undefined;
       socket?.close();
     },
-    // One that has closed a moment ago says so in its own event, and the machine still holds what was asked.
+    // If the socket has just closed, skip the send. The machine keeps the request until the close event arrives.
     send: (text) => socket?.readyState === 1 && socket.send(text),
     renew: () => guard(async () => step("authenticate", await fetchToken())),
     settle: (call, error, value) => (error ? call.reject(error) : call.resolve(value)),
@@ -298,7 +298,7 @@ function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
 
   const fetchToken = () => (machine.canRenew ? token() : token);
 
-  /** Calls foreign code, which may be asynchronous: what it throws is told, and stops nothing. */
+  /** Calls application code, which may be asynchronous. Catches its errors and reports them. */
   const guard = async (call, during) => {
     try {
       await call();
@@ -328,7 +328,7 @@ function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
   };
 }
 
-/** Refuses names that mean nothing: a misspelt one would be ignored in silence. */
+/** Throws on unknown names, so that typos are not silently ignored. */
 function check(given, known) {
   for (const name in given) {
     if (known.split(", ").includes(name)) continue;
@@ -336,11 +336,11 @@ function check(given, known) {
   }
 }
 
-/** Milliseconds of a clock that is never set. */
+/** Returns monotonic time in milliseconds. */
 const clock = () => performance.now();
 
-/** What a thrown value says. */
+/** Returns the message of a thrown value. */
 const wordsOf = (error) => error?.message || String(error);
 
-/** A random id of more than 128 bits. `crypto` is missing in Node 18, and its `randomUUID` on pages over plain HTTP. */
+/** Returns a random id of more than 128 bits. Node 18 lacks `crypto`, and plain HTTP pages lack `randomUUID`. */
 const randomId = () => [0, 0, 0].map(() => Math.random().toString(36).slice(2)).join("");

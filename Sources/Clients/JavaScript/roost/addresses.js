@@ -32,6 +32,6 @@ export function membersFrom(members, url) {
     const scope = scopeOf(found.hostname);
     return scope < 0 || scope === scopeOf(hostname) ? found : [];
   });
-  // A private address that belongs to no member is that of a load balancer.
+  // If `url` is a private address that matches no node, assume that it is a load balancer.
   return scopeOf(hostname) === 1 && !urls.some((each) => each.host === host) ? [] : urls.map(String);
 }

@@ -1,17 +1,15 @@
-/**
- * Two messages with the same publisher and `messageId` are repeats if they are at most this many milliseconds apart.
- */
+/** Messages with the same publisher and `messageId` count as duplicates within this many milliseconds. */
 const REPEAT_WINDOW_MS = 300_000;
-/** The most messages that are remembered by their `messageId`. The oldest is forgotten first. */
+/** The maximum number of message ids to remember. The oldest is dropped first. */
 const REPEAT_LIMIT = 10_000;
 
 /** How long other nodes may take to learn that a topic was deleted, in milliseconds. */
 const SPREAD_MS = 60_000;
 
-/** Means that a partition was read completely, and also the partitions from all earlier runs of its node. */
+/** A special offset that marks a partition as fully read, along with those from earlier runs of its node. */
 const COMPLETE = Number.MAX_SAFE_INTEGER;
 
-/** Whether a partition is complete if `last` is complete: it has the same node, and is not from a later run. */
+/** Whether marking `last` as complete also covers `partition`: both have the same node, and `last` is not older. */
 function isWithin(partition, last) {
   if (partition === last) return true;
   const [a, b] = [partition, last].map((name) => /^([\w-]{22})(\.\d+)$/.exec(name) ?? []);
@@ -101,8 +99,8 @@ export class Follower {
   start({ cursor, recovered = true, missed = 0 }) {
     for (const [topic, place] of Object.entries(isWildcard(this.topic) ? cursor : { [this.topic]: cursor })) {
       if (this.#tables.has(topic)) this.places.delete(topic);
-      // The node resumes from the earliest position of all subscriptions that share its messages. Only the complete
-      // entries of its cursor are right for each of them.
+      // The node resumes from the earliest position of all overlapping subscriptions, so only the `COMPLETE` entries of
+      // its cursor are valid for all of them.
       const isOwn = !this.started || this.#tables.has(topic);
       this.advance(topic, isOwn ? place : completeOf(place));
     }

@@ -15,29 +15,29 @@ export const FAILURE_LIMIT = 1_000;
 export const BACK_OFF_BASE_MS = 200;
 /** The upper limit of that delay, and of a delay that a node asks for, in milliseconds. */
 export const BACK_OFF_LIMIT_MS = 15_000;
-/** The timeout until there is a session, in milliseconds: for the caller's addresses, and for discovered ones. */
+/** The connect timeouts for configured and for discovered addresses, in milliseconds. */
 export const CONNECT_LIMIT_MS = 10_000;
 export const DISCOVERED_LIMIT_MS = 2_000;
-/** The client sends a ping after this time without a message, and disconnects after the same time again. */
+/** The client pings a node that is silent for this long, and disconnects after twice this time. */
 export const SILENCE_LIMIT_MS = 15_000;
-/** After a connection of this duration, the retry delay starts at its minimum again. */
+/** The retry delay resets once a connection has lasted this long. */
 export const STABLE_MS = 5_000;
-/** The minimum time between two renewals of a token. Some tokens expire sooner than the node's warning. */
+/** The minimum time between token renewals. Without it, short-lived tokens would be renewed in a tight loop. */
 export const RENEWAL_MS = 5_000;
 /** The interval at which the client asks for the cluster's nodes. */
 export const DISCOVERY_MS = 30_000;
 /** The interval at which timeouts are checked and resumes are tried again. */
 export const SWEEP_MS = 500;
-/** The most former connections of this client to remember. They are left out of lists of members. */
+/** How many of its previous connections the client remembers, so that it can hide them in member lists. */
 export const FORMER_LIMIT = 100;
 
 // Requests
 
-/** The most requests in flight. Nodes refuse more than 10,000. */
+/** The maximum number of requests in flight. Nodes refuse more than 10,000. */
 export const WINDOW = 1_000;
 /** The maximum number of nested levels in a message to the node. */
 export const DEPTH = 64;
-/** A request with this many strikes is sent alone, so that only the bad request gets more strikes. */
+/** A request gets a strike when a connection drops while it is in flight. With this many, it is sent alone. */
 export const SUSPECT = 2;
 /** A request with this many strikes fails. */
 export const GUILTY = 8;

@@ -9,7 +9,7 @@ import { createOutbox, isGuilty } from "./outbox.js";
 import { createSubscriptions } from "./subscriptions.js";
 
 /**
- * The state machine of a client, without sockets, clock and randomness.
+ * The state machine of a client, with no sockets, clock or randomness of its own.
  *
  * `step(now, input, ...arguments)` is the only entry point. `inputs` has the names of the inputs. After each step,
  * `effects` lists what the shell must do, in order, as `[name, ...arguments]`. `deadline` says when to call `step`
@@ -57,7 +57,7 @@ export function createMachine(options) {
   /** Whether no calls are waiting. */
   const isIdle = () => !outbox.size && !unsettled.size;
 
-  /** Sends a request of the client itself. It is not sent again on another connection. */
+  /** Sends an internal request. It is not resent after a reconnect. */
   const ask = (method, attributes, done = () => {}, strikes = 0) => {
     outbox.add({ method, attributes, strikes, done, isOwn: true, deadline: now + timeout });
   };
@@ -76,7 +76,7 @@ export function createMachine(options) {
     now: () => now,
     isFormer: (id) => former.has(id),
     isUnsettled: (follower) => unsettled.has(follower),
-    /** Records that a subscription is active now, and returns from its `subscribe`. */
+    /** Resolves the `subscribe` call of a subscription that is now active. */
     begun(follower) {
       if (unsettled.delete(follower)) act("settle", follower.call, undefined, follower);
     },
@@ -123,7 +123,7 @@ export function createMachine(options) {
       else inputs.request(call, "set-presence", { topicName, state }, { once: true });
     },
 
-    /** Sends a new token. If a refused token is the reason that there is no session, the client reconnects. */
+    /** Sends a new token. Reconnects if the client stopped because its token was refused. */
     authenticate(token) {
       if (state === "unauthorized") {
         refusal = undefined;
@@ -140,10 +140,7 @@ export function createMachine(options) {
       subscriptions.close();
     },
 
-    /**
-     * The token has arrived, and the connection is being opened. The timeout starts only now, because a login may take
-     * long.
-     */
+    /** Starts the connect timeout. It excludes the time to fetch the token, because a user may be slow to log in. */
     dialing() {
       after(turn < given ? CONNECT_LIMIT_MS : DISCOVERED_LIMIT_MS, abandon);
     },

@@ -1,7 +1,7 @@
 import { RoostError } from "./error.js";
 import { WINDOW, DEPTH, SUSPECT, GUILTY } from "./limits.js";
 
-/** Close codes that blame the client: for its protocol, or for the type, encoding or size of a message. */
+/** Close codes for client errors: a protocol violation, or a message with a bad type, encoding or size. */
 const BLAME = [1002, 1003, 1007, 1009];
 
 /** Whether too many connections have ended while the request was in flight. */
@@ -99,9 +99,7 @@ export function createOutbox() {
   };
 }
 
-/**
- * Encodes a message. Throws an error if a node could not parse the message: without its id, the node could not answer.
- */
+/** Encodes a request. Throws if a node could not parse it, because the node's error would have no request id. */
 function encode(frame) {
   try {
     const text = JSON.stringify(frame);

@@ -1,7 +1,4 @@
-/**
- * The members of one topic, and who of them is typing. `isFormer` says whether a connection is a former one of this
- * client.
- */
+/** Tracks a topic's members and who is typing. `isFormer` identifies this client's previous connections. */
 export function createPresence(isFormer) {
   let present = new Map(); // connection → {user, node, connection, state}
   let total = 0;
@@ -35,7 +32,7 @@ export function createPresence(isFormer) {
       return update(new Map(others?.map((each) => [each.connection, each])), others?.length ?? count);
     },
 
-    /** Applies a change of one member. Returns the change, or undefined if it was already known. */
+    /** Applies a change to one member. Returns the change, or undefined if it was already known. */
     told({ event, data }) {
       const { connection, members: count } = data;
       if (event === "count") {

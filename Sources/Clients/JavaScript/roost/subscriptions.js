@@ -22,7 +22,7 @@ export function createSubscriptions({ act, ask, fail, isConnected, now, isFormer
   const feeds = new Map(); // topic or wildcard → feed
   const wildcards = new Set();
   const copies = new Map(); // see Follower
-  /** Followers without a position. They wait until no feed that shares messages with theirs is being changed. */
+  /** Followers that have no position yet. They wait until changes to overlapping feeds have finished. */
   const joining = new Set();
   /**
    * Feeds that are resumed when no related feed is busy. A node may process a connection's subscribes in any order, and
@@ -112,10 +112,7 @@ export function createSubscriptions({ act, ask, fail, isConnected, now, isFormer
 
   // Frames
 
-  /**
-   * Returns the followers that receive a topic's messages. There are none while the topic's position is not right for
-   * all.
-   */
+  /** Returns the followers that receive a topic's messages, or none while a matching feed is being changed. */
   const receivers = (topic) => {
     const sources = [...wildcards].filter((each) => each.topic !== topic && topicMatches(each.topic, topic));
     if (feeds.has(topic)) sources.unshift(feeds.get(topic));
@@ -156,7 +153,7 @@ export function createSubscriptions({ act, ask, fail, isConnected, now, isFormer
       if (code === "INTERNAL_ERROR") return restart(feed ?? createFeed(topic), true);
       for (const wildcard of wildcards) for (const each of wildcard.members) each.lose(topic, now());
       const error = new RoostError(code, words);
-      // If a subscribe is in flight, its response decides.
+      // If a subscribe is in flight, its response determines whether the feed ends.
       if (feed && !feed.isBusy) end(feed, error);
       else if (code === "CONNECTION_LIMIT") fail(error);
     },

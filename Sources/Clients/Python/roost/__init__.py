@@ -1,4 +1,4 @@
-"""A client of the Roost broker that moves to another node and misses nothing."""
+"""A Roost client that fails over to another node without missing messages."""
 
 from .client import Roost
 from .errors import RoostError

@@ -1,4 +1,4 @@
-"""Addresses of nodes: as callers write them, and as nodes list each other."""
+"""Converts configured and discovered node addresses to WebSocket URLs."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def live_url(address: str) -> str:
 
 
 def _trouble(address: str) -> str:
-    """What is wrong with an address, and what would be right."""
+    """Returns the error message for an invalid address."""
     scheme, separator, _ = address.partition("://")
     if separator and scheme not in SCHEMES:
         return f"{address!r} begins with {scheme + separator!r}: write 'ws://', or 'wss://' for TLS."
@@ -40,7 +40,7 @@ def _trouble(address: str) -> str:
 
 
 def _reach(host: str) -> str:
-    """From where a host can be reached: this machine, a private network (RFC 1918, RFC 4193), or anywhere."""
+    """Returns a host's scope: this machine, a private network (RFC 1918, RFC 4193), or anywhere."""
     if re.match(r"localhost$|127\.|::1$", host):
         return "machine"
     private = r"10\.|192\.168\.|169\.254\.|172\.(1[6-9]|2\d|3[01])\.|f[cde][0-9a-f]*:"
@@ -49,8 +49,8 @@ def _reach(host: str) -> str:
 
 def member_urls(members: list[dict[str, Any]], url: str) -> list[str]:
     """
-    The URLs of a cluster's members, as far as a client that reached one of them at `url` can reach the others. A client
-    that came by a public name cannot reach private addresses. Behind a path there is a proxy, so nothing is returned.
+    Returns the URLs of the nodes that a client connected to `url` can probably reach. If `url` is public, private
+    addresses are left out. If `url` has a path prefix, it points to a proxy, so the result is empty.
     """
     own = urlsplit(url)
     if own.path != "/live":
@@ -66,12 +66,12 @@ def member_urls(members: list[dict[str, Any]], url: str) -> list[str]:
             address = (f"[{own_host}]" if ":" in own_host else own_host) + address[any_address.end() :]
         try:
             member_url = live_url(f"{own.scheme}://{address}")
-        except RoostError:  # a node was told a wrong name of itself
+        except RoostError:  # the node advertises an invalid address
             continue
         reach = _reach(urlsplit(member_url).hostname or "")
         if reach in ("anywhere", _reach(own_host)):
             found.append(member_url)
-    # A private address that belongs to no member is that of a load balancer.
+    # If `url` is a private address that matches no node, assume that it is a load balancer.
     if _reach(own_host) == "network" and all(urlsplit(each).netloc != own.netloc for each in found):
         return []
     return found

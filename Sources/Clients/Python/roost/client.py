@@ -20,16 +20,16 @@ from .machine import Machine
 from .subscription import Subscription
 from .values import Event, Gap, IncomingRequest, Member, Page, Presence, Published, Session, Since
 
-#: How long a publish is tried, in seconds. Nodes recognize repeats of a message id within 5 minutes.
+#: The default publish timeout, in seconds. Nodes detect duplicate message ids for 5 minutes.
 PUBLISH_LIMIT = 240.0
-#: How much longer than a responder a requester waits, in seconds, so that the node's own answer comes first.
+#: How many seconds a request waits beyond its timeout, so that the node's timeout error arrives first.
 ANSWER_GRACE = 5.0
 
 
 class Roost:
     """
-    A client of one cluster. When its node goes, it connects to another, resumes every subscription, and sends again
-    what was not acknowledged. Every call returns or raises a `RoostError`. All times are in seconds.
+    A client for one cluster. If its node fails, the client connects to another, resumes all subscriptions, and resends
+    unacknowledged messages. Every call eventually returns or raises a `RoostError`. All times are in seconds.
 
         async with Roost(["ws://127.0.0.1:6336", "ws://127.0.0.1:6338"]) as roost:
             await roost.publish("orders", {"n": 1})
@@ -73,18 +73,18 @@ class Roost:
 
     @property
     def session(self) -> Session | None:
-        """What the present node said of the session; None while there is none."""
+        """The current session, or None while disconnected."""
         session = self._machine.session
         return Session.from_frame(session) if session else None
 
     @property
     def nodes(self) -> list[str]:
-        """The addresses that it knows."""
+        """The known node addresses, including discovered ones."""
         return list(self._machine.nodes)
 
     def on(self, name: str, listener: Callable[[Any], Any]) -> Callable[[], None]:
         """
-        Calls a function, which may be a coroutine function, whenever something happens. Returns what ends that.
+        Adds an event listener, which may be a coroutine function. Returns a function that removes it.
 
         | name | value |
         |---|---|
@@ -92,17 +92,17 @@ class Roost:
         | `connected` | the `Session` |
         | `disconnected` | the `Disconnection` |
         | `gap` | a `Gap` of any subscription |
-        | `expiring` | when the token ends, which is in 30 s. A function as `token` is called by itself |
-        | `error` | an error of no call, or one that a function of yours raised. It is logged if nobody listens |
+        | `expiring` | the token's expiry time, sent 30 seconds ahead. If `token` is a function, the client calls it |
+        | `error` | a background error, or an exception from one of your callbacks. Logged if there is no listener |
         """
         return self._listeners.add(name, listener)
 
     def set_nodes(self, nodes: str | Iterable[str]) -> None:
-        """Replaces the addresses. The present connection stays."""
+        """Replaces the node addresses. The current connection stays open."""
         self._driver.step(self._machine.set_nodes, nodes)
 
     def set_token(self, token: Token) -> None:
-        """Goes on with another token, also after a refused one."""
+        """Replaces the token. Reconnects if the client stopped because its token was refused."""
         _check_token(token)
         self._driver.token = token
         self._machine.can_renew = callable(token)
@@ -125,11 +125,12 @@ class Roost:
         timeout: float | None = None,
     ) -> Subscription:
         """
-        Follows a topic or a wildcard: from now on, or from `since`. Returns once the subscription is live.
+        Subscribes to a topic or wildcard, and returns when the subscription is active. Without `since`, you receive
+        only new messages.
 
-        Iterate over the subscription for its events, or give `on_event`, which is called for one after another.
-        `on_end` is then told why the subscription has ended against your will. With `on_presence` or `on_typing` the
-        connection is a member of the topic itself. All functions may be coroutine functions.
+        To receive events, iterate over the subscription or pass `on_event`, which is called for one event at a time.
+        `on_end` is called if an error ends a subscription that you do not iterate over. Passing `on_presence` or
+        `on_typing` makes the connection a member of the topic. Any callback may be a coroutine function.
         """
         if misplaced:
             raise TypeError("subscribe takes one topic, and everything else by name, such as on_event=…")
@@ -145,7 +146,7 @@ class Roost:
         return subscription
 
     async def unsubscribe(self, subscription: Subscription) -> None:
-        """As `Subscription.unsubscribe`."""
+        """Same as `Subscription.unsubscribe`."""
         await self._driver.ask(self._machine.unsubscribe, subscription._follower)
 
     async def consume(
@@ -158,9 +159,8 @@ class Roost:
         ack_timeout: float | None = None,
     ) -> Subscription:
         """
-        Shares a topic's messages with the group's other members. A message is acknowledged when `on_event` has
-        returned. When it raises, or takes longer than `ack_timeout` (30 s unless given), the message goes to another
-        member.
+        Joins a queue group. Each message goes to one member, and is acknowledged when `on_event` returns. If `on_event`
+        raises or exceeds `ack_timeout` (default: 30 seconds), the message goes to another member.
         """
         check_function("on_event", on_event, is_optional=False)
         return await self._subscribe(
@@ -169,8 +169,8 @@ class Roost:
 
     async def respond(self, topic: str, answer: Callable[[IncomingRequest], Any]) -> Subscription:
         """
-        Answers a topic's requests with what `answer` returns. What it raises fails the request with
-        `RESPONDER_FAILED` and the exception's text.
+        Answers a topic's requests with the return value of `answer`. If `answer` raises, the request fails with
+        `RESPONDER_FAILED` and the exception's message.
         """
         check_function("answer", answer, is_optional=False)
         return await self._subscribe(topic, Options(respond=True), {"respond": answer})
@@ -178,7 +178,10 @@ class Roost:
     async def request(
         self, topic: str, message: Any, *, timeout: float = 30.0, on_reply: Callable[[Any], Any] | None = None
     ) -> Any:
-        """Asks one of a topic's responders. Returns its last reply; `on_reply` is called for each. Never sent twice."""
+        """
+        Sends a request to one of the topic's responders, and returns the last reply. `on_reply` is called for every
+        reply. The client never resends a request.
+        """
         check_function("on_reply", on_reply)
         last = None
 
@@ -205,12 +208,13 @@ class Roost:
         timeout: float = PUBLISH_LIMIT,
     ) -> Published:
         """
-        Publishes a JSON value or `bytes`, and retries with the same id until a node has answered.
+        Publishes a JSON value or `bytes`. Retries with the same id until a node responds or the timeout expires.
 
-        `ack` says what the answer means: `accepted`, `stored` or `replicated`. With `none` there is no answer, and what
-        is returned has no place. `event` is the event's name, `key` names a table's row, and after `ttl` seconds the
-        message is no longer delivered. Give a `message_id` of your own if the publish must survive this process. A
-        message that is tried for more than 5 minutes may arrive twice.
+        `ack` is the acknowledgement level to wait for: `accepted`, `stored` or `replicated`. With `none`, the node
+        sends no acknowledgement, so the result has offset 0 and an empty id, partition and timestamp.
+
+        `event` is the event name, and `key` identifies a table row. The message expires after `ttl` seconds. Set
+        `message_id` to retry safely after your process restarts. Retries after 5 minutes may cause duplicates.
         """
         optional = {"event": event, "key": key, "ttl": None if ttl is None else round(ttl * 1_000), "headers": headers}
         if isinstance(message, bytes):
@@ -225,7 +229,7 @@ class Roost:
         data = await self._driver.request("publish", attributes, silent=ack == "none", timeout=timeout)
         if ack != "none":
             return Published(data["id"], data["partition"], data["offset"], data["timestamp"], data["ack"])
-        await self._driver.written()  # else the caller could be faster than the network for ever
+        await self._driver.written()  # backpressure: keeps the caller from outrunning the network
         return Published("", "", 0, "", ack)
 
     async def history(
@@ -237,22 +241,25 @@ class Roost:
         before: None | str | Event = None,
         limit: int = 100,
     ) -> Page:
-        """Reads stored messages: the newest, those from `since` on, or those that came `before` one (or its id)."""
+        """
+        Reads stored messages, by default the newest. Use `since` to page forward, or `before` (an event or its id) to
+        page backward.
+        """
         message_id = before.id if isinstance(before, Event) else before
         optional = {"since": since, "until": until, "before": message_id}
         data = await self.call("history", {"topicName": topic, "limit": limit, **_given(optional)})
         return Page([Event.from_frame(each) for each in data["messages"]], data["more"], data.get("cursor"))
 
     async def presence(self, topic: str) -> Presence:
-        """Who is in a topic, without being a member."""
+        """Returns a topic's members without joining the topic."""
         return Presence.from_frame(await self.call("presence", {"topicName": topic}))
 
     async def set_presence(self, topic: str, state: Any) -> None:
-        """As `Subscription.set_presence`."""
+        """Same as `Subscription.set_presence`."""
         try:
             await self._driver.ask(self._machine.set_presence, topic, state)
         except RoostError as error:
-            if error.code != "DISCONNECTED":  # the next node is told
+            if error.code != "DISCONNECTED":  # the client sends the state again after reconnecting
                 raise
 
     async def create_topic(
@@ -268,7 +275,7 @@ class Roost:
     ) -> None:
         """
         Creates a topic. `kind` is `stream` or `table`, `durability` is `disk` or `memory`, and `retention` has any of
-        the limits `messages`, `bytes` and `seconds`. With `exist_ok` a topic that exists stays as it is.
+        the limits `messages`, `bytes` and `seconds`. With `exist_ok`, an existing topic is left unchanged.
         """
         unknown = set(retention or ()) - {"messages", "bytes", "seconds"}
         if unknown:
@@ -293,7 +300,7 @@ class Roost:
     async def list_topics(
         self, *, filter: str | None = None, limit: int | None = None, after: str | None = None
     ) -> dict[str, Any]:
-        """Lists topics in the order of their names: `{"topics": […], "more": …}`."""
+        """Lists topics, sorted by name: `{"topics": […], "more": …}`."""
         optional = {"filter": filter, "limit": limit, "after": after}
         result: dict[str, Any] = await self.call("list-topic", _given(optional))
         return result
@@ -304,7 +311,7 @@ class Roost:
         return result
 
     async def ping(self) -> float:
-        """How long the node takes to answer, in seconds."""
+        """Returns the round-trip time to the node, in seconds."""
         loop = asyncio.get_running_loop()
         start = loop.time()
         await self.call("ping", once=True)
@@ -319,13 +326,13 @@ class Roost:
         timeout: float | None = None,
     ) -> Any:
         """
-        Calls any other method of the protocol, and returns the `data` of its answer. With `once` it is not sent again
-        when its node goes, but fails with `DISCONNECTED`.
+        Calls any protocol method, and returns the response's `data`. If the connection drops before the response, the
+        client resends the call. With `once`, the call fails with `DISCONNECTED` instead.
         """
         return await self._driver.request(method, attributes or {}, once=once, timeout=timeout)
 
     async def close(self) -> None:
-        """Ends the client. Calls that still wait fail with `CLOSED`."""
+        """Closes the client. Pending calls fail with `CLOSED`."""
         self._driver.step(self._machine.close)
         await self._driver.closed()
 
@@ -358,7 +365,7 @@ class Roost:
 
 
 def _given(optional: dict[str, Any]) -> dict[str, Any]:
-    """The attributes that were given."""
+    """Returns the attributes that are not None."""
     return {name: value for name, value in optional.items() if value is not None}
 
 

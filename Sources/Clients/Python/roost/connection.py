@@ -13,16 +13,16 @@ from websockets.exceptions import ConnectionClosed, InvalidHandshake, InvalidSta
 
 from .errors import RoostError
 
-#: How long a connection that the client leaves has to send what was written, and then to close, in seconds.
+#: The timeout for each step of closing, in seconds: flushing queued frames, then the close handshake.
 CLOSE_LIMIT = 1.0
-#: After how many frames the readers of subscriptions get a turn.
+#: The connection yields to other tasks after this many frames, so that subscription readers can run.
 TURN = 100
 
 
 class Connection:
     """
-    Connects, reads and writes in a task of its own. `opened(token)`, `received(text)` and `closed(code, reason)` are
-    called until `leave`.
+    Connects, reads and writes in a separate task. Calls `opened(token)`, `received(text)` and `closed(code, reason)`
+    until `leave` is called.
     """
 
     def __init__(
@@ -53,11 +53,11 @@ class Connection:
         self._outgoing.put_nowait(text)
 
     async def written(self) -> None:
-        """Waits until everything has been handed to the system, or cannot be any more."""
+        """Waits until all queued frames are written to the socket, or the connection closes."""
         await self._outgoing.join()
 
     def leave(self) -> None:
-        """Closes the connection in the background. Nothing is called from now on."""
+        """Closes the connection in the background. No callbacks run after this."""
         self._is_left = True
         if asyncio.current_task() is not self.task:
             self.task.cancel()
@@ -76,21 +76,21 @@ class Connection:
             while not self._is_left:
                 self._received(await socket.recv())
                 if next(frames) % TURN == 0:
-                    await asyncio.sleep(0)  # `recv` does not suspend while frames are there
+                    await asyncio.sleep(0)  # `recv` does not suspend while frames are buffered
         except asyncio.CancelledError:
-            if not self._is_left:  # the program ends
+            if not self._is_left:  # the program is exiting
                 self._is_left = True
                 raise
         except ConnectionClosed as error:
             if error.rcvd:
                 code, reason = error.rcvd.code, error.rcvd.reason
         except InvalidStatus as error:
-            # A node that is full or stops says when to come back, in seconds.
+            # A node that is full or shutting down says how many seconds to wait before retrying.
             wait = error.response.headers.get("Retry-After", "")
             code, reason = (1013, f"{wait}000") if wait.isdigit() else (1006, str(error))
         except (OSError, InvalidHandshake, asyncio.TimeoutError) as error:
             reason = str(error) or type(error).__name__
-        except RoostError as error:  # the caller's function gives no token
+        except RoostError as error:  # the token function failed
             if isinstance(error.__cause__, Exception):
                 self._failed(error.__cause__)
             reason = str(error)
@@ -103,7 +103,7 @@ class Connection:
             await self._close(socket, writer)
 
     async def _connect(self) -> ClientConnection:
-        # The machine has time limits of its own, and finds out by itself whether a node is still there.
+        # The state machine handles timeouts and pings, so disable them in the library.
         options: dict[str, Any] = {"open_timeout": None, "ping_interval": None, "max_size": None}
         if self._ssl_context and self._url.startswith("wss:"):
             options["ssl"] = self._ssl_context
@@ -117,12 +117,12 @@ class Connection:
                     return
                 await socket.send(text)
             except ConnectionClosed:
-                return  # the reader tells it
+                return  # the read loop reports the close
             finally:
                 self._outgoing.task_done()
 
     async def _close(self, socket: ClientConnection | None, writer: asyncio.Task[None] | None) -> None:
-        """Sends what was written before, and closes."""
+        """Flushes the queued frames and closes the socket."""
         if writer:
             self._outgoing.put_nowait(None)
             await asyncio.wait([writer], timeout=CLOSE_LIMIT)

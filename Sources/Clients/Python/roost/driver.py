@@ -22,12 +22,12 @@ from .values import Disconnection, Event, Gap, IncomingRequest, Member, Presence
 Token = Union[None, str, Callable[..., Any]]
 
 
-#: The most bytes of the text with which a responder fails.
+#: The maximum size of a responder's error message, in bytes.
 FAILURE_LIMIT = 4_096
 
 
 class Call:
-    """A call that waits for its outcome."""
+    """A pending call."""
 
     def __init__(self, on_reply: Function | None = None):
         self.future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
@@ -35,7 +35,7 @@ class Call:
 
 
 class Reader:
-    """Where the messages of a subscription go: an inbox, and functions by what they are called for."""
+    """A subscription's inbox and its callbacks, keyed by the kind of notification."""
 
     def __init__(self, inbox: Inbox, functions: Mapping[str, Any]):
         self.inbox = inbox
@@ -43,7 +43,7 @@ class Reader:
 
 
 class Driver:
-    """Gives the machine its inputs, and does what it wants done."""
+    """Passes inputs to the state machine and runs its effects."""
 
     def __init__(self, machine: Machine, listeners: Listeners, token: Token, ssl_context: ssl.SSLContext | None):
         self.machine = machine
@@ -52,7 +52,7 @@ class Driver:
         self.readers: dict[Follower, Reader] = {}
         self._ssl_context = ssl_context
         self._connection: Connection | None = None
-        #: Connections that still run, those that are being closed included.
+        #: The tasks of all connections, including those that are closing.
         self._connections: set[asyncio.Task[None]] = set()
         self._timer: asyncio.TimerHandle | None = None
         self._is_acting = False
@@ -71,7 +71,7 @@ class Driver:
         }
 
     def step(self, handler: Callable[..., None] | None = None, *values: Any) -> None:
-        """Gives the machine one input, and does what follows. Inputs from within a listener wait for their turn."""
+        """Passes an input to the machine and runs its effects. If a listener calls this, the new effects are queued."""
         loop = asyncio.get_running_loop()
         self.machine.step(loop.time(), handler, *values)
         if self._is_acting:
@@ -87,7 +87,7 @@ class Driver:
         self._set_timer(loop, self.machine.deadline)
 
     async def ask(self, handler: Callable[..., None], *values: Any) -> Any:
-        """Gives the machine a call, and waits for its outcome."""
+        """Passes a call to the machine and waits for the result."""
         call = Call()
         self.step(handler, call, *values)
         return await call.future
@@ -101,17 +101,17 @@ class Driver:
         return await call.future
 
     async def written(self) -> None:
-        """Waits until what was sent has left this process, or cannot any more."""
+        """Waits until all queued frames are written to the socket, or the connection closes."""
         if self._connection:
             await self._connection.written()
 
     async def closed(self) -> None:
-        """Waits until no connection is left."""
+        """Waits until all connections are closed."""
         if self._connections:
             await asyncio.wait(set(self._connections))
 
     def renew_token(self) -> None:
-        """Fetches a token for the present session."""
+        """Fetches a token for the current session."""
 
         async def renew() -> None:
             self.step(self.machine.authenticate, await self._fetch_token())
@@ -119,7 +119,7 @@ class Driver:
         self.listeners.start(renew())
 
     async def _fetch_token(self) -> str | None:
-        """Raises `AUTH_FAILED` where the caller's function gives no token."""
+        """Returns the token. Raises `AUTH_FAILED` if the token function fails or returns no token."""
         if not callable(self.token):
             return self.token
         try:
@@ -128,7 +128,7 @@ class Driver:
             raise RoostError("AUTH_FAILED", f"The function for tokens has failed: {described(error)}") from error
         if isinstance(token, str) and token:
             return token
-        what = repr(token) if not token else type(token).__name__  # never a token in a log
+        what = repr(token) if not token else type(token).__name__  # keeps tokens out of logs
         raise RoostError("AUTH_FAILED", f"The function for tokens returned {what} and not a token, which is a str.")
 
     def _set_timer(self, loop: asyncio.AbstractEventLoop, deadline: float) -> None:
@@ -235,7 +235,8 @@ class Driver:
                 last = await outcome(answer(IncomingRequest.from_frame(frame, reply_in_part)))
                 await (reply() if last is None else reply(message=last))
             except BaseException as error:
-                # Also for an answer that is no JSON. Where the node has gone, nobody waits any more.
+                # This also covers replies that are not valid JSON. Ignore send errors: after a disconnect, the request
+                # has already failed.
                 with contextlib.suppress(RoostError):
                     await reply(error=shortened(described(error)))
                 raise
@@ -255,5 +256,5 @@ class Driver:
 
 
 def shortened(text: str) -> str:
-    """As much of a text as a node takes for the reason of a failure."""
+    """Truncates an error message to the size that a node accepts."""
     return text.encode("utf-8", "replace")[:FAILURE_LIMIT].decode("utf-8", "ignore")

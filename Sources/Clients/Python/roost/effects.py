@@ -1,4 +1,4 @@
-"""What the machine wants done, in the order in which it is to be done."""
+"""The effects that the state machine produces. The driver runs them in order."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from .follower import Follower
 
 
 class Connect(NamedTuple):
-    """Fetch a token, give `dialing`, open a WebSocket; then give `opened` and the token, or `closed`."""
+    """Fetch a token, call `dialing`, and open a WebSocket. Then call `opened` with the token, or `closed`."""
 
     url: str
 
 
 class Disconnect(NamedTuple):
-    """Close the socket, and give nothing more of it."""
+    """Close the socket and ignore its remaining events."""
 
 
 class Send(NamedTuple):
@@ -25,7 +25,7 @@ class Send(NamedTuple):
 
 
 class RenewToken(NamedTuple):
-    """Fetch a token, then give `authenticate`."""
+    """Fetch a token, then call `authenticate`."""
 
 
 class Settle(NamedTuple):
@@ -37,14 +37,14 @@ class Settle(NamedTuple):
 
 
 class Reply(NamedTuple):
-    """Hand over a part of the answer to a request."""
+    """Deliver one of the replies to a request."""
 
     call: Any
     data: Any
 
 
 class Notify(NamedTuple):
-    """Tell a subscription: `kind` is `event`, `gap`, `presence`, `typing` or `end`."""
+    """Notify a subscription. `kind` is `event`, `gap`, `presence`, `typing` or `end`."""
 
     follower: Follower
     kind: str
@@ -66,7 +66,7 @@ class Respond(NamedTuple):
 
 
 class Emit(NamedTuple):
-    """Tell the client's listeners."""
+    """Call the client's listeners."""
 
     name: str
     value: Any

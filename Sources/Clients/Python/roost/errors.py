@@ -1,16 +1,16 @@
-"""What a call raises."""
+"""The client's exception type."""
 
 from __future__ import annotations
 
 
 class RoostError(Exception):
-    """A refusal by a node, or a call that this client gave up. `code` is for programs, `message` for people."""
+    """An error from a node or from the client. `code` is for programs, and `message` is for people."""
 
     def __init__(self, code: str, message: str = "", message_id: str | None = None):
         super().__init__(code, message)
         self.code = code
         self.message = message
-        #: Of a failed publish: publish again under it, and subscribers get the message once.
+        #: Set if a publish failed. Retry with this id to avoid a duplicate message.
         self.message_id = message_id
 
     def __str__(self) -> str:

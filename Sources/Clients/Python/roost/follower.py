@@ -1,4 +1,4 @@
-"""One subscription's place in its topics."""
+"""Tracks a subscription's position in its topics."""
 
 from __future__ import annotations
 
@@ -11,29 +11,29 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
-#: How far two messages of one publisher with one message id may be apart to be the same message, in seconds.
+#: Messages with the same publisher and message id count as duplicates within this many seconds.
 REPEAT_WINDOW = 300.0
-#: How many messages are remembered by their message id. The oldest is forgotten first.
+#: The maximum number of message ids to remember. The oldest is dropped first.
 REPEAT_LIMIT = 10_000
-#: How long other nodes may still have a topic that has ended, in seconds.
+#: How long other nodes may take to learn that a topic was deleted, in seconds.
 SPREAD = 60.0
-#: A node and its run, as the name of a partition begins.
+#: The prefix of a partition name. It identifies a node and one run of that node.
 ORIGIN = re.compile(r"[A-Za-z0-9_-]{22}")
 
-#: The offset that says that everything of a partition was seen, and of all earlier runs of its node.
+#: A special offset that marks a partition as fully read, along with those from earlier runs of its node.
 COMPLETE = 2**53 - 1
 
-#: The newest offset that was seen, by partition.
+#: The last offset received in each partition.
 Offsets = dict[str, int]
 
 #: What all copies of a message have in common: its topic, user, message id, and a digest of its content.
 MessageKey = tuple[str, Any, Any, bytes]
-#: When a message was published, and the places of its copies that a subscription has received.
+#: For each message: its publish time, and the offsets of the copies received so far.
 Copies = dict[MessageKey, tuple[float, Offsets]]
 
 
 def is_within(partition: str, last: str) -> bool:
-    """Whether everything of a partition was seen once `last` is complete: same node, and no later run."""
+    """Whether marking `last` as complete also covers `partition`: both have the same node, and `last` is not older."""
     if partition == last:
         return True
     (a, generation), (b, last_generation) = (partition[:22], partition[22:]), (last[:22], last[22:])
@@ -44,12 +44,12 @@ def is_within(partition: str, last: str) -> bool:
 
 
 def completed_by(place: Offsets, partition: str) -> str | None:
-    """The entry that says that everything of a partition was seen."""
+    """Returns the key of the `COMPLETE` entry that covers a partition, if any."""
     return next((last for last, end in place.items() if end == COMPLETE and is_within(partition, last)), None)
 
 
 def offset_in(place: Offsets, partition: str) -> int:
-    """The last offset that was seen of a partition: 0 for none."""
+    """Returns the last offset received in a partition, or 0 if there is none."""
     if partition in place:
         return place[partition]
     return COMPLETE if completed_by(place, partition) else 0
@@ -60,7 +60,7 @@ def is_wildcard(topic: str) -> bool:
 
 
 def topic_matches(topic_filter: str, topic: str) -> bool:
-    """Whether a filter matches a name: `+` is one level, a last `#` the rest."""
+    """Whether a filter matches a topic. `+` matches one level, and a final `#` matches all remaining levels."""
     if topic_filter == topic:
         return True
     if not is_wildcard(topic_filter) or (topic.startswith("$") and not topic_filter.startswith("$")):
@@ -75,7 +75,7 @@ def topic_matches(topic_filter: str, topic: str) -> bool:
 
 
 def is_equal(a: Any, b: Any) -> bool:
-    """Whether two JSON values are the same. Python alone takes `True` for 1."""
+    """Whether two JSON values are equal. Unlike `==`, this distinguishes `True` from 1."""
     if isinstance(a, dict) and isinstance(b, dict):
         return a.keys() == b.keys() and all(is_equal(value, b[key]) for key, value in a.items())
     if isinstance(a, (list, tuple)) and isinstance(b, (list, tuple)):
@@ -85,44 +85,44 @@ def is_equal(a: Any, b: Any) -> bool:
 
 @dataclass
 class Options:
-    """What a subscription asks its node for. Times are in seconds."""
+    """The options of a subscription. Times are in seconds."""
 
     since: Any = None
     filters: dict[str, Any] | None = None
-    #: The connection is a member of the topic, and is told of the others.
+    #: Whether the connection joins the topic as a member and receives presence updates.
     presence: bool = False
-    #: The connection answers the topic's requests.
+    #: Whether the connection answers the topic's requests.
     respond: bool = False
     group: str | None = None
     ack: bool = False
     ack_timeout: float | None = None
-    #: How long the first subscribe may take; the client's timeout unless given.
+    #: The timeout of the `subscribe` call. Default: the client's timeout.
     timeout: float | None = None
 
 
 class Follower:
-    """Knows which messages a subscription has seen, and which of those that arrive it still needs."""
+    """Tracks one subscription's position, and decides which incoming messages are new."""
 
     def __init__(self, topic: str, options: Options):
         self.topic = topic
         self.options = options
-        #: Whether the node that the client is connected to delivers to it.
+        #: Whether the current node delivers messages to this subscription.
         self.live = False
         self.is_ended = False
-        #: Whether its reader is behind, so that it takes no messages for now.
+        #: Whether delivery is paused because the reader has fallen behind.
         self.is_paused = False
-        #: Whether it has a place to resume from.
+        #: Whether there is a position to resume from.
         self.is_started = False
-        #: Whether every message since its start or its last resume was still there, and how many were not.
+        #: Whether no messages were lost at the last start or resume. `missed` counts the lost ones.
         self.recovered = True
         self.missed = 0
-        #: What `settle` names, and when the subscribe fails with `TIMEOUT`. Both belong to the machine.
+        #: The pending `subscribe` call and its deadline. The machine sets both.
         self.call: Any = None
         self.deadline = 0.0
         self.places: dict[str, Offsets] = {}
-        #: What `places` named before one entry came to stand for many runs. A reader that is behind still needs it.
+        #: The entries of `places` that a `COMPLETE` entry replaced. The cursor of a slow reader still needs them.
         self.replaced: dict[str, Offsets] = {}
-        #: All subscriptions of a client share this, also with those that have ended.
+        #: Shared by all of the client's subscriptions, including those that have ended.
         self.copies: Copies = {}
         self._recent: dict[MessageKey, float] = {}
         self._tables: dict[str, None] = {}
@@ -141,18 +141,20 @@ class Follower:
             if offset <= offset_in(place, partition):
                 continue
             if offset == COMPLETE:
-                # The one entry stands for those of all earlier runs, so places stay small however often nodes restart.
+                # This entry replaces those of all earlier runs, so positions stay small however often nodes restart.
                 for each in [each for each in place if is_within(each, partition)]:
                     self.replaced.setdefault(topic, {}).setdefault(each, place.pop(each))
             place[partition] = offset
 
     def resume(self, topic: str, cursor: Offsets) -> None:
         """
-        Goes on from the cursor with which a node resumes a topic. In a table it replaces the place: a node that lacks
-        versions of rows which were seen elsewhere shows them again when it gets them.
+        Applies the cursor from which a node resumes a topic.
 
-        In a stream, the node was told the earliest place of all who share its messages: of that only what is complete
-        is everybody's.
+        In a table, the cursor replaces the position. The node may lack row versions that another node has already sent,
+        and it sends them again when it receives them.
+
+        In a stream, the node resumes from the earliest position of all overlapping subscriptions, so only the
+        `COMPLETE` entries are valid for all of them.
         """
         if topic in self._tables:
             self.places[topic] = {}
@@ -161,7 +163,10 @@ class Follower:
             self.advance(topic, {each: offset for each, offset in cursor.items() if offset == COMPLETE})
 
     def topic_ended(self, topic: str, now: float) -> None:
-        """Keeps the place of a topic that has ended until every node knows: one that does not would start it anew."""
+        """
+        Records that a topic was deleted. Its position is kept until all nodes know of the deletion. Otherwise, a node
+        that still has the topic would resend it from the start.
+        """
         if topic not in self.places:
             return
         self._ended_topics.pop(topic, None)  # so that it moves to the end
@@ -180,7 +185,7 @@ class Follower:
         topic, partition, offset = event["topic"], event["partition"], event["offset"]
         place = self.place(topic)
         if "revision" in event:
-            # The node says which version of a row holds, whatever was seen before.
+            # For rows, the node decides which version is current, so offsets are not compared.
             self._tables[topic] = None
             place[partition] = offset
             return None, self._wants(event)
@@ -194,7 +199,7 @@ class Follower:
         return gap, self._wants(event) and not self._repeats(event)
 
     def _wants(self, event: dict[str, Any]) -> bool:
-        """The connection gets what any subscription to the topic wants, and another one may have other filters."""
+        """Whether an event matches the filters. The connection also receives events for other subscriptions."""
         data = event.get("data")
 
         def holds(key: str, value: Any) -> bool:
@@ -206,8 +211,10 @@ class Follower:
 
     def _repeats(self, event: dict[str, Any]) -> bool:
         """
-        Whether a message came before from another partition. Its publisher sent it again because a node had died, and
-        only that node knew the first. No node can fold the two for a subscriber that has moved as well.
+        Whether the same message has already arrived from another partition.
+
+        This happens if a node fails after delivering a message but before replicating it. The publisher then resends
+        the message to another node, which cannot detect the duplicate.
         """
         message_id, user = event.get("messageId"), event.get("user")
         if message_id is None:
@@ -233,7 +240,7 @@ class Follower:
         return False
 
     def _start(self, topic: str) -> Offsets:
-        """The cursor for one topic from which the caller continued: empty if there was none."""
+        """Returns the cursor that the caller passed as `since` for a topic, or an empty cursor."""
         since = self.options.since
         if is_wildcard(self.topic) and isinstance(since, dict):
             since = since.get(topic)

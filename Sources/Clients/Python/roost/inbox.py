@@ -1,4 +1,4 @@
-"""Messages that wait for their reader."""
+"""Buffers a subscription's unread messages."""
 
 from __future__ import annotations
 
@@ -10,8 +10,7 @@ from typing import Any, Callable
 from .errors import RoostError
 from .values import Event, Gap
 
-#: How many messages, and how many characters of them, may wait. The node then sends no more until half of them are
-#: read.
+#: The capacity of an inbox, in messages and in characters. A full inbox pauses delivery until it is half empty.
 MESSAGES = 10_000
 CHARACTERS = 16 * 1024 * 1024
 
@@ -31,11 +30,11 @@ class Inbox:
         self._is_ended = False
         self._error: RoostError | None = None
         self._changed = asyncio.Event()
-        #: Whether anybody reads from it, and so learns how it ended.
+        #: Whether the inbox has a reader. If so, that reader receives the error that ends the subscription.
         self.has_reader = False
 
     def __iter__(self) -> Iterator[Event | Gap]:
-        """What waits, from the oldest on."""
+        """Iterates over the unread events and gaps, oldest first."""
         return (value for value, _ in self._waiting)
 
     def put(self, value: Event | Gap, characters: int = 0) -> None:
@@ -47,7 +46,7 @@ class Inbox:
             self._pause()
 
     def end(self, error: RoostError | None) -> None:
-        """Ends the reading: with an error after what waits, without one at once."""
+        """Closes the inbox. With an error, the reader gets the unread messages first. Otherwise, they are dropped."""
         if not error:
             self._waiting.clear()
         self._is_ended, self._error = True, error

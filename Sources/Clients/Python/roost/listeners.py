@@ -1,4 +1,4 @@
-"""The caller's functions, which may be coroutine functions."""
+"""Runs the application's callbacks, which may be coroutine functions."""
 
 from __future__ import annotations
 
@@ -12,21 +12,21 @@ from .errors import RoostError
 
 Function = Callable[[Any], Any]
 
-#: What can be listened to.
+#: The valid event names.
 NAMES = ("state", "connected", "disconnected", "gap", "expiring", "error")
 
 _log = logging.getLogger("roost")
 
 
 class Listeners:
-    """Calls the caller's functions. What they raise is told to the listeners for `error`, and stops nothing."""
+    """Runs callbacks. Catches their exceptions and reports them to the `error` listeners."""
 
     def __init__(self) -> None:
         self._listeners: dict[str, list[Function]] = {}
         self._tasks: set[asyncio.Task[None]] = set()  # asyncio itself keeps only weak references
 
     def add(self, name: str, listener: Function) -> Callable[[], None]:
-        """Adds a listener. Returns what removes it."""
+        """Adds a listener. Returns a function that removes it."""
         if name not in NAMES:
             raise ValueError(f"there is no {name!r} to listen to: use one of {', '.join(NAMES)}")
         check_function("the listener", listener, is_optional=False)
@@ -39,7 +39,7 @@ class Listeners:
             self.run(listener, value)
 
     def fail(self, error: Exception) -> None:
-        """Tells an error that belongs to no call. It is logged if nobody listens."""
+        """Reports a background error to the `error` listeners, or logs it if there are none."""
         listeners = list(self._listeners.get("error", ()))
         if not listeners:
             _log.warning("%s", error, exc_info=None if isinstance(error, RoostError) else error)
@@ -47,7 +47,7 @@ class Listeners:
             self.start(self._tell(listener, error))
 
     def run(self, function: Function | None, value: Any) -> None:
-        """Calls a function. If it is a coroutine function, it goes on in a task of its own."""
+        """Calls a function. A coroutine function runs in a separate task."""
         try:
             result = function(value) if function else None
         except Exception as error:
@@ -70,14 +70,14 @@ class Listeners:
             _log.exception("A listener for errors has failed.")
 
     def start(self, awaitable: Awaitable[Any]) -> None:
-        """Goes on with something in a task of its own."""
+        """Runs an awaitable in a separate task."""
         task = asyncio.get_running_loop().create_task(self.call(lambda _: awaitable, None))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
 
 def check_function(name: str, value: Any, *, is_optional: bool = True, wanted: str = "a function") -> None:
-    """Raises a TypeError for what is given in place of a function, before anything is done."""
+    """Raises a TypeError if `value` is not callable. None is allowed if `is_optional` is set."""
     if callable(value) or (value is None and is_optional):
         return
     if inspect.iscoroutine(value):
@@ -87,11 +87,11 @@ def check_function(name: str, value: Any, *, is_optional: bool = True, wanted: s
 
 
 def described(error: BaseException) -> str:
-    """What an exception says, for people who do not see where it comes from."""
+    """Describes an exception for readers who cannot see its traceback."""
     text = str(error)
     return text if text and not isinstance(error, KeyError) else f"{type(error).__name__} {text}".rstrip()
 
 
 async def outcome(value: Any) -> Any:
-    """What a function has returned, or will return if it is a coroutine function."""
+    """Returns a callback's result, awaiting it if necessary."""
     return await value if inspect.isawaitable(value) else value

@@ -1,4 +1,4 @@
-"""The client without sockets, clock and randomness."""
+"""The client's state machine, with no sockets, clock or randomness of its own."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ from .subscriptions import Subscriptions
 
 # All times are in seconds.
 
-#: First bound of the wait between two attempts to connect; it doubles with each failure.
+#: The maximum delay before the first reconnect. It doubles with each failure.
 BACK_OFF_BASE = 0.2
-#: Largest bound of that wait, and the longest wait that a node can ask for.
+#: The upper limit of the reconnect delay, even if a node asks for a longer one.
 BACK_OFF_LIMIT = 15.0
-#: How long one of the caller's addresses has until its session is there, and how long a discovered one.
+#: The connect timeouts for configured and for discovered addresses.
 CONNECT_LIMIT = 10.0
 DISCOVERED_LIMIT = 2.0
-#: After so much silence the node is asked for a pong. After as much again the client leaves it.
+#: The client pings a node that is silent for this long, and disconnects after twice this time.
 SILENCE_LIMIT = 15.0
-#: How long a connection has to last for the next failure to count as the first.
+#: The reconnect delay resets once a connection has lasted this long.
 STABLE = 5.0
-#: The least time between two renewals of a token, since some end sooner than a node warns.
+#: The minimum time between token renewals. Without it, short-lived tokens would be renewed in a tight loop.
 RENEWAL = 5.0
-#: How often the node is asked which others there are.
+#: How often the client refreshes the list of nodes.
 DISCOVERY = 30.0
-#: How often deadlines of requests are checked, and resumes are tried again.
+#: How often the client checks for timeouts and retries failed resumes.
 SWEEP = 0.5
-#: How many of its own former connections a client remembers, to leave them out of lists of members.
+#: How many of its previous connections the client remembers, so that it can hide them in member lists.
 FORMER_LIMIT = 100
 
 
@@ -42,8 +42,9 @@ class Machine:
     """
     A client of one cluster as a state machine.
 
-    `step(now, handler, *values)` is the only way in, where the handler is one of the methods down to `closed`. What is
-    to be done then is in `effects`, in order. `deadline` says when to call `step` again.
+    `step(now, handler, *values)` is the only entry point. `handler` is a method from one of the two "Handlers" sections
+    below. After each step, `effects` lists what the driver must do, in order. `deadline` says when to call `step`
+    again.
     """
 
     def __init__(
@@ -57,24 +58,24 @@ class Machine:
         discover: bool = True,
     ):
         self.effects: list[Any] = []
-        #: `connecting`, `connected`, `unauthorized` (no good token, and no way to fetch one) or `closed`.
+        #: `connecting`, `connected`, `unauthorized` (no valid token, and no way to fetch one) or `closed`.
         self.state = "connecting"
-        #: What the node said of the session; None while there is none.
+        #: The session data from the node, or None while disconnected.
         self.session: dict[str, Any] | None = None
         self.now = 0.0
         #: Whether there is a function that fetches tokens.
         self.can_renew = can_renew
         self.outbox = Outbox()
         self.subscriptions = Subscriptions(self)
-        #: Followers whose `subscribe` has not settled.
+        #: Followers whose `subscribe` call has not returned yet.
         self.unsettled: dict[Follower, None] = {}
-        #: Connections that this client has left.
+        #: The ids of this client's previous connections.
         self.former: dict[str, None] = {}
         self._random = random
         self._timeout = timeout
         self._outbox_limit = outbox_limit
         self._discovers = discover
-        #: Why every call is refused now, if it is.
+        #: If set, every call fails with this error.
         self._refusal: RoostError | None = None
         self._timers: dict[Callable[[], None], float] = {self._connect: 0.0}
         self._url = ""
@@ -84,7 +85,7 @@ class Machine:
         self._connected_at: float | None = None
         self._renewed_at = -RENEWAL
         self._failures = 0
-        #: Why there is no session, if the last attempt has failed; as the end of a sentence about that.
+        #: Why the last connection attempt failed. Appended to the message of `TIMEOUT` errors.
         self._trouble = ""
         self._asked_wait: float | None = None
         self._handlers: dict[str, Callable[[dict[str, Any]], None]] = {
@@ -134,16 +135,16 @@ class Machine:
         if is_waiting and self._sweep not in self._timers:
             self._after(SWEEP, self._sweep)
 
-    # Handlers for what the caller wants
+    # Handlers for API calls
 
     def set_nodes(self, nodes: str | Iterable[str]) -> None:
-        """Replaces the addresses. The present connection stays."""
+        """Replaces the node addresses. The current connection stays open."""
         addresses = [nodes] if isinstance(nodes, str) else nodes
         urls = list(dict.fromkeys(map(live_url, addresses)))
         if not urls:
             raise RoostError("INVALID_MESSAGE", "A client needs the address of a node.")
         self.nodes = urls
-        #: How many of them the caller gave. Those that were discovered follow.
+        #: The number of configured addresses in `nodes`. Discovered addresses come after them.
         self._given = len(urls)
         self._turn = urls.index(self._url) if self._url in urls else 0
 
@@ -158,7 +159,7 @@ class Machine:
         internal: bool = False,
         timeout: float | None = None,
     ) -> None:
-        """Sends a request when its turn comes. An `internal` request ends with the connection, even if it waits."""
+        """Queues a request. An `internal` request fails when the connection closes, even if it is still queued."""
 
         def done(error: RoostError | None, data: Any, strikes: int = 0) -> None:
             if error:
@@ -187,23 +188,23 @@ class Machine:
         self._do(effects.Settle(call))
 
     def pause(self, follower: Follower) -> None:
-        """Sends a follower no more messages until `proceed`."""
+        """Pauses delivery to a follower until `proceed` is called."""
         self.subscriptions.pause(follower)
 
     def proceed(self, follower: Follower) -> None:
         self.subscriptions.proceed(follower)
 
     def set_presence(self, call: Any, topic: str, state: Any) -> None:
-        """Says something of this client to a topic's members, now and after each move to another node."""
+        """Sets this client's presence state in a topic, now and after each reconnect."""
         feed = self.subscriptions.feeds.get(topic)
         if feed:
             feed.members.state, feed.members.has_state = state, True
             if not any(each.live for each in feed.followers):
-                return self._do(effects.Settle(call))  # it is said as soon as the subscription is live
+                return self._do(effects.Settle(call))  # the state is sent once the subscription is active
         self.request(call, "set-presence", {"topicName": topic, "state": state}, once=True)
 
     def authenticate(self, token: str | None) -> None:
-        """Gives the session a token. Where there is no session for want of one, the client connects again."""
+        """Sends a new token. Reconnects if the client stopped because it had no valid token."""
         if self.state == "unauthorized":
             self._refusal = None
             self._change("connecting")
@@ -217,10 +218,10 @@ class Machine:
         self._stop("closed", RoostError("CLOSED", "The client was closed."))
         self.subscriptions.end_all()
 
-    # Handlers for what the socket does
+    # Handlers for socket events
 
     def dialing(self) -> None:
-        """The token is there. The node's time starts now, since a user may take long to log in."""
+        """Starts the connect timeout. It excludes the time to fetch the token, because a user may be slow to log in."""
         self._after(CONNECT_LIMIT if self._turn < self._given else DISCOVERED_LIMIT, self._abandon)
 
     def opened(self, token: str | None = None) -> None:
@@ -233,7 +234,7 @@ class Machine:
         self._is_silent = False
         self._after(SILENCE_LIMIT, self._check_silence)
         handler = self._handlers.get(frame["type"])
-        if handler:  # else it is a later version's frame
+        if handler:  # ignore frame types from newer nodes
             handler(frame)
 
     def closed(self, code: int, reason: str = "") -> None:
@@ -297,7 +298,7 @@ class Machine:
         self.closed(1006, "no session in time")
 
     def _check_silence(self) -> None:
-        """Asks a silent node for a pong, and leaves it if it stays silent. A half-open connection never ends."""
+        """Pings a silent node, and disconnects if it stays silent. A half-open connection reports no error."""
         if self._is_silent:
             return self.closed(1006, "the node fell silent")
         self._is_silent = True
@@ -333,7 +334,7 @@ class Machine:
     # The session
 
     def _start_session(self) -> None:
-        """Goes on with everything once there is a session, and its token was accepted if there is one."""
+        """Resumes subscriptions and requests once the session has started and the token, if any, is accepted."""
         if self.is_connected or not self.session or self._is_authenticating:
             return
         if self.session.get("authenticateWithinMs"):
@@ -343,7 +344,7 @@ class Machine:
         self._timers.pop(self._abandon, None)
         self._change("connected")
         self._do(effects.Emit("connected", {**self.session, "url": self._url}))
-        # Subscriptions first: what is published next is then seen by them.
+        # Resume subscriptions first, so that they receive the messages that are queued for publishing.
         queued, self.outbox.queued = self.outbox.queued, {}
         self.subscriptions.connected()
         self.outbox.queued.update(queued)
@@ -363,10 +364,10 @@ class Machine:
 
     def _unauthorized(self, error: RoostError, code: int = 1008) -> None:
         """
-        No node accepts this client as it is: who waits is told, and only another token helps.
+        Handles an authentication failure. Pending calls fail, and the client needs a new token.
 
-        With 1006 no node was asked, since there was no token. Once a client was connected, that is an outage, and calls wait
-        for its end.
+        Code 1006 means that fetching the token failed, so no node has refused it. If the client was connected before,
+        it treats this as an outage, and calls keep waiting.
         """
         if not self.can_renew:
             return self._stop("unauthorized", error)
@@ -393,7 +394,10 @@ class Machine:
             self.subscriptions.remove(follower, _copy(error))
 
     def _retry(self, code: int, reason: str) -> None:
-        """Leaves the node, and tries the next after what it asked for, or full jitter over a growing bound."""
+        """
+        Disconnects, and schedules a connection to the next node. Uses the delay that the node asked for, if any, or
+        exponential backoff with full jitter.
+        """
         self._trouble = f" The last attempt to connect to {self._url} failed: {str(reason or code).rstrip('.')}."
         asked, self._asked_wait = self._asked_wait, None
         told = re.match(r"\d+", reason) if code in (1012, 1013) else None
@@ -405,7 +409,7 @@ class Machine:
         wait = self._random() * bound if asked is None else min(asked, BACK_OFF_LIMIT)
         self._failures = min(self._failures + 1, 16)
         if self._turn >= self._given and not self.session:
-            del self.nodes[self._turn]  # it was discovered, and may be out of reach from here
+            del self.nodes[self._turn]  # this client may be unable to reach a discovered node
         else:
             self._turn += 1
         self._turn %= len(self.nodes)
@@ -438,23 +442,23 @@ class Machine:
         details = {"code": code, "reason": reason, "node": node, "url": self._url, "retry_in": retry_in}
         self._do(effects.Emit("disconnected", details))
 
-    # What the parts use
+    # Methods that `Subscriptions` uses
 
     def ask(
         self, method: str, attributes: dict[str, Any], done: Done = lambda error, data, strikes: None, strikes: int = 0
     ) -> None:
-        """Sends a request of the client's own to the node that it is connected to, and to no other."""
+        """Sends an internal request to the current node. It is not resent after a reconnect."""
         deadline = self.now + self._timeout
         self._add(Request(method, attributes, done, deadline, once=True, internal=True, strikes=strikes))
 
     def follower_started(self, follower: Follower) -> None:
-        """A follower's messages arrive from now on."""
+        """Completes the `subscribe` call of a follower that is now active."""
         if follower in self.unsettled:
             del self.unsettled[follower]
             self._do(effects.Settle(follower.call, None, follower))
 
     def follower_ended(self, follower: Follower, error: RoostError | None = None) -> None:
-        """A follower has ended: with an error against its caller's will."""
+        """Reports that a follower has ended. `error` is None if the caller ended it."""
         if follower in self.unsettled:
             del self.unsettled[follower]
             error = error or RoostError("CLOSED", f"The subscription to {follower.topic} was ended.")
@@ -474,7 +478,7 @@ class Machine:
         self._do(effects.Respond(follower, request))
 
     def report(self, error: RoostError) -> None:
-        """Tells an error that belongs to no call."""
+        """Reports a background error to the `error` listeners."""
         self._do(effects.Emit("error", error))
 
     def _add(self, request: Request) -> None:
@@ -496,5 +500,5 @@ class Machine:
 
 
 def _copy(error: RoostError) -> RoostError:
-    """An error of its own for each call, since a raised one carries its traceback."""
+    """Copies an error. Each call needs its own copy, because raising an error attaches a traceback to it."""
     return RoostError(error.code, error.message)

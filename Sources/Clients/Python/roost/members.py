@@ -1,4 +1,4 @@
-"""Who is a member of one topic, and who types there."""
+"""Tracks a topic's members and who is typing."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ Member = dict[str, Any]
 
 
 class Members:
-    """The members of one topic as its node tells them. `is_former` says whether this client has left a connection."""
+    """A topic's members, as reported by the node. `is_former` identifies this client's previous connections."""
 
     def __init__(self, is_former: Callable[[str], bool]):
         self._is_former = is_former
         self.members: dict[str, Member] = {}
         self.count = 0
         self.typists: dict[str, Member] = {}
-        #: What this client says of itself there, if `has_state`.
+        #: This client's presence state. Valid only if `has_state` is set.
         self.state: Any = None
         self.has_state = False
-        #: The request for the list that is under way. What is told before its answer is in the answer.
+        #: Identifies the in-flight request for the member list. Its response includes any updates that arrive first.
         self.asked: object | None = None
 
     def replace(self, members: list[Member], count: int) -> dict[str, Any]:
-        """Replaces the list by the node's, and returns what changed. A crowd has a count and no list."""
+        """Replaces the member list and returns the changes. Large topics have only a count."""
         now = {each["connection"]: each for each in members if not self._is_former(each["connection"])}
         before, self.members = self.members, now
         joined = [each for connection, each in now.items() if connection not in before]
@@ -36,7 +36,7 @@ class Members:
         return self._summary(len(now) if members else count, joined, left, changed)
 
     def update(self, event: str, data: dict[str, Any]) -> dict[str, Any] | None:
-        """Applies what a node tells of one member. Returns what changed, or nothing if that was known."""
+        """Applies one presence update. Returns the changes, or None if the update is ignored."""
         if event == "count":
             self.members.clear()
             return self._summary(data["members"])
@@ -55,7 +55,7 @@ class Members:
 
     @property
     def is_crowd(self) -> bool:
-        """Whether the members were only counted so far."""
+        """Whether only the number of members is known, because there are too many to list."""
         return self.count > len(self.members)
 
     def _summary(

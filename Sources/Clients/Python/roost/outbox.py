@@ -1,4 +1,4 @@
-"""The requests that wait to be sent or to be answered."""
+"""Tracks queued and in-flight requests."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from .errors import RoostError
 
 #: How many requests may be in flight. A node refuses more than 10,000.
 WINDOW = 1_000
-#: How deep a frame may nest.
+#: The maximum nesting depth of a frame.
 DEPTH = 64
-#: Close codes by which a node says that a frame is to blame: its protocol, type, encoding or size.
+#: Close codes for client errors: a protocol violation, or a frame with a bad type, encoding or size.
 BLAME = (1002, 1003, 1007, 1009)
-#: A request with this many strikes is sent while no other is in flight, so that only the guilty one gets more.
+#: A request with this many strikes is sent alone, so that only the bad request gets more strikes. See `Outbox`.
 SUSPECT = 2
 #: A request with this many strikes fails.
 GUILTY = 8
@@ -32,28 +32,29 @@ class Request:
     done: Done
     deadline: float
     call: Any = None
-    #: It is never sent a second time.
+    #: If set, the request is never resent.
     once: bool = False
-    #: The node does not answer it.
+    #: If set, the node sends no response.
     silent: bool = False
-    #: The client made it for itself. It ends with the connection.
+    #: If set, the request comes from the client itself, and fails when the connection closes.
     internal: bool = False
     strikes: int = 0
     id: str = ""
     text: str = ""
 
     def finish(self, error: RoostError | None = None, data: Any = None) -> None:
-        """Tells the outcome to whoever made the request."""
+        """Passes the result to the request's callback."""
         self.done(error, data, self.strikes)
 
 
 class Outbox:
     """
-    Requests in the order of the calls.
+    The queued and in-flight requests, in call order.
 
-    A connection that ends gives a strike to each request in flight. If the node blamed the client, all of them become
-    suspects. So a request at which every node closes is found within two connections, or a few where the node only
-    goes away, and the requests behind it go on.
+    One bad request could make every node close the connection, and block all other requests. To find it, each request
+    that is in flight when a connection drops gets a strike. If the close code indicates a client error, they all become
+    suspects immediately. Suspects are sent one at a time, so the bad request fails after a few connections and the
+    others continue.
     """
 
     def __init__(self) -> None:
@@ -65,7 +66,7 @@ class Outbox:
         return len(self.queued) + len(self.sent)
 
     def add(self, request: Request) -> None:
-        """Appends a request. Raises `INVALID_MESSAGE` for one that no node could read."""
+        """Appends a request. Raises `INVALID_MESSAGE` if a node could not parse it."""
         self._counter += 1
         request.id = str(self._counter)
         frame = {"method": request.method, "attributes": request.attributes}
@@ -90,14 +91,14 @@ class Outbox:
         return self.sent.pop(request_id, None)
 
     def answered_method(self, method: str) -> Request | None:
-        """Removes and returns the oldest request in flight of a method whose answers have no id."""
+        """Removes and returns the oldest in-flight request for a method. Used for responses that have no id."""
         found = next((each for each in self.sent.values() if each.method == method), None)
         return found and self.answered(found.id)
 
     def disconnected(self, code: int, is_expected: bool) -> list[Request]:
         """
-        Puts the requests that may be sent again back to the front, in their order, and returns the others. An end that
-        was to be expected gives no strikes.
+        Moves the requests that can be resent to the front of the queue, in order. Removes and returns the others. An
+        expected disconnect adds no strikes.
         """
         sent = list(self.sent.values())
         for request in sent:
@@ -125,7 +126,10 @@ class Outbox:
 
 
 def encode(frame: dict[str, Any]) -> str:
-    """The text of a frame. Raises `INVALID_MESSAGE` where a node could not even read the request's id to answer it."""
+    """
+    Encodes a frame. Raises `INVALID_MESSAGE` if a node could not parse it, because the node's error would have no
+    request id.
+    """
     try:
         text = json.dumps(frame, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
         text.encode()

@@ -16,31 +16,31 @@ from .values import Published
 
 class Publisher:
     """
-    Publishes from code that does not use asyncio, such as a view of Django. All threads may share one. It connects at
-    the first publish, keeps the connection, and may be made before a server forks its workers.
+    Publishes from code that does not use asyncio, such as a Django view. A publisher is thread-safe. It connects on the
+    first publish and stays connected. You can create it before a server forks its workers.
 
         publisher = Publisher(["ws://127.0.0.1:6336", "ws://127.0.0.1:6338"])
         publisher.publish("orders", {"n": 1}, ack="stored")
     """
 
     def __init__(self, nodes: str | Iterable[str], **options: Any):
-        """Takes what `Roost` takes."""
+        """Accepts the same arguments as `Roost`."""
         self._nodes = [nodes] if isinstance(nodes, str) else list(nodes)
         self._options = options
-        Roost(self._nodes, **options)  # what is wrong is told here, and not by the first publish
+        Roost(self._nodes, **options)  # validates the arguments now instead of on the first publish
         self._lock = threading.Lock()
         self._worker: _Worker | None = None
         _publishers.add(self)
 
     def publish(self, topic: str, message: Any, *, timeout: float = 10.0, **options: Any) -> Published:
         """
-        Publishes a message as `Roost.publish` does, with the same options, and waits for the answer. After a failure,
-        publish again under the `message_id` of the `RoostError`, and subscribers get the message once.
+        Publishes a message and blocks until it is acknowledged. Accepts the same options as `Roost.publish`. If it
+        fails, retry with the error's `message_id` to avoid a duplicate message.
         """
         return self._enqueue(topic, message, timeout=timeout, **options).result()
 
     async def apublish(self, topic: str, message: Any, *, timeout: float = 10.0, **options: Any) -> Published:
-        """As `publish`, for coroutine functions such as an asynchronous view. Any event loop may run them."""
+        """The asynchronous version of `publish`, for example for async views. Works in any event loop."""
         return await asyncio.wrap_future(self._enqueue(topic, message, timeout=timeout, **options))
 
     def _enqueue(self, topic: str, message: Any, **options: Any) -> Future[Published]:
@@ -51,20 +51,20 @@ class Publisher:
         return worker.start(worker.roost.publish(topic, message, **options))
 
     def close(self) -> None:
-        """Closes the connection. The next publish makes another."""
+        """Closes the connection. The next publish reconnects."""
         with self._lock:
             worker, self._worker = self._worker, None
         if worker:
             worker.stop()
 
     def _forget_worker(self) -> None:
-        """A forked process has neither the thread nor a connection of its own."""
+        """Resets the publisher after a fork. The child process needs its own thread and connection."""
         self._lock = threading.Lock()
         self._worker = None
 
 
 class _Worker:
-    """A client in a thread of its own."""
+    """Runs a client in a background thread."""
 
     def __init__(self, roost: Roost):
         self.roost = roost

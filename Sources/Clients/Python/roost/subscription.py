@@ -1,4 +1,4 @@
-"""One subscription, as its owner sees it."""
+"""The public interface of a subscription."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ if TYPE_CHECKING:
 
 class Subscription:
     """
-    Iterate over it for its events:
+    A subscription to a topic or wildcard. Iterate over it to receive events:
 
         async for event in subscription:
             print(event.data)
 
-    The iteration ends with `unsubscribe` and with the client. It raises a `RoostError` when the subscription has ended
-    against your will: its topic is gone, or may no longer be read.
+    The loop ends when you unsubscribe or close the client. It raises a `RoostError` if the subscription fails, for
+    example if the topic is deleted or you lose read permission.
     """
 
     def __init__(self, roost: Roost, follower: Follower, inbox: Inbox, on_gap: Callable[[Gap], Awaitable[None]]):
@@ -37,22 +37,22 @@ class Subscription:
 
     @property
     def live(self) -> bool:
-        """Whether a node delivers to it now."""
+        """Whether a node is currently delivering messages to this subscription."""
         return self._follower.live
 
     @property
     def recovered(self) -> bool:
-        """Whether every message since its start, or since its last resume, was still there."""
+        """Whether no messages were lost when the subscription last started or resumed."""
         return self._follower.recovered
 
     @property
     def missed(self) -> int:
-        """How many messages were not."""
+        """How many messages were lost when the subscription last started or resumed."""
         return self._follower.missed
 
     @property
     def cursor(self) -> Cursor:
-        """What has been read, the present event included. Keep it, and give it as `since` later."""
+        """The position after the latest event that you have read. Pass it as `since` to resume later."""
         cursor = {topic: dict(offsets) for topic, offsets in self._follower.places.items()}
         unread = [event for event in self._inbox if isinstance(event, Event)]
         if not unread:
@@ -61,34 +61,33 @@ class Subscription:
             offsets = cursor.setdefault(event.topic, {})
             last = completed_by(offsets, event.partition)
             if last:
-                # It was received before one entry came to stand for its partition. The reader still needs them all.
+                # A `COMPLETE` entry would skip this unread event, so restore the entries that it replaced.
                 del offsets[last]
                 replaced = self._follower.replaced.get(event.topic, {})
                 offsets.update({each: offset for each, offset in replaced.items() if is_within(each, last)})
             offsets[event.partition] = min(offsets.get(event.partition, event.offset), event.offset - 1)
-        # A partition of which nothing has been read is left out.
+        # Omit partitions that have not been read yet.
         cursor = {topic: {key: offset for key, offset in each.items() if offset} for topic, each in cursor.items()}
         return cursor if is_wildcard(self.topic) else cursor.get(self.topic, {})
 
     async def unsubscribe(self) -> None:
-        """Ends the subscription. None of its functions is called from now on. Never fails."""
+        """Ends the subscription and stops its callbacks. Never fails."""
         await self._roost.unsubscribe(self)
 
     async def set_presence(self, state: Any) -> None:
         """
-        Says something of this client to the other members: any JSON value of at most 1 KiB. It is said again after each
-        move to another node.
+        Sets the state that other members see: any JSON value up to 1 KiB. The client restores it after reconnecting.
         """
         self._check_open()
         await self._roost.set_presence(self.topic, state)
 
     async def typing(self, is_typing: bool = True) -> None:
-        """Says that the user is typing, or no longer. It ends by itself after 8 s, and with the next message."""
+        """Turns the typing indicator on or off. It turns off after 8 seconds, or when you publish to the topic."""
         self._check_open()
         await self._roost.call("typing", {"topicName": self.topic, "typing": is_typing}, once=True)
 
     def _check_open(self) -> None:
-        """What is said of a member is said by a subscription that is there."""
+        """Raises `CLOSED` if the subscription has ended."""
         if self._follower.is_ended:
             raise RoostError("CLOSED", f"The subscription to {self.topic} has ended.")
 

@@ -1,4 +1,4 @@
-"""What the node sends, kept in line with what the callers follow."""
+"""Keeps the subscriptions on the node (feeds) in sync with the application's subscriptions (followers)."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from .outbox import GUILTY
 if TYPE_CHECKING:
     from .machine import Machine
 
-#: How often a resume is tried at one node that does not know the topic yet: twice a second.
+#: The maximum number of resume attempts at a node that does not know the topic yet. There are two per second.
 RESUME_ATTEMPTS = 60
-#: Refusals of a resume that may be gone at the next attempt.
+#: Temporary errors, after which the client retries a resume.
 TRANSIENT = ("TOPIC_NOT_FOUND", "RATE_LIMIT_EXCEEDED", "INTERNAL_ERROR", "NOT_REPLICATED", "TIMEOUT")
 
 Frame = dict[str, Any]
@@ -29,11 +29,11 @@ class Feed:
         self.group = group
         self.members = members
         self.followers: dict[Follower, None] = {}  # an ordered set
-        #: A request about it is under way.
+        #: Whether a request for this feed is in flight.
         self.is_busy = False
-        #: What the node was asked for last, as JSON; None while it has no subscription.
+        #: The options of the last subscribe request, as JSON. None if the node has no subscription.
         self.plan: str | None = None
-        #: A resume was refused for now, and is tried again.
+        #: Whether the feed is waiting to retry a failed resume.
         self.is_waiting = False
         self.attempts = 0
         self.strikes = 0
@@ -41,7 +41,7 @@ class Feed:
 
     @property
     def is_started(self) -> bool:
-        """Whether it has a place to resume from."""
+        """Whether any follower has a position to resume from."""
         return any(each.is_started for each in self.followers)
 
 
@@ -49,31 +49,30 @@ class Subscriptions:
     """
     Shares one subscription of the node, a *feed*, among all followers of a topic or wildcard.
 
-    A node sends each topic once, from one place, however many feeds match it. A follower that starts elsewhere moves
-    the place. The topic is then asked for again from the earliest place of all its followers, and each skips what it
-    has seen.
+    A node sends each topic once per connection, from one position, even if several feeds match it. A follower that
+    starts elsewhere moves that position for all followers. The client then resubscribes from the earliest position
+    among them, and each follower skips the messages that it has already received.
     """
 
     def __init__(self, machine: Machine):
         self._machine = machine
         self.feeds: dict[str, Feed] = {}
         self._wildcards: dict[str, Feed] = {}
-        #: A resume is to be tried again.
+        #: Whether any feed is waiting to retry a resume.
         self.is_waiting = False
         self._copies: Copies = {}
-        #: Followers that wait until no feed which shares messages with theirs is being changed.
+        #: Followers that are waiting for changes to overlapping feeds to finish.
         self._joining: dict[Follower, None] = {}
         #: Followers that have left their feed until their readers have caught up.
         self._paused: dict[Follower, None] = {}
-        #: Feeds that are resumed when no feed which shares messages with them is busy. A node may carry out the
-        #: subscribes of a connection in any order, and the last one decides from which place a topic is sent.
+        #: Feeds to resume once no overlapping feed is busy. A node may process a connection's subscribe requests in any
+        #: order, and the last one determines the topic's position.
         self._deferred: dict[Feed, None] = {}
-        #: Feeds whose messages come from a place that is right for one follower only: they are ignored until it
-        #: changes.
+        #: Feeds whose position is correct for only one follower. Their messages are ignored until they are resumed.
         self._moved: dict[str, None] = {}
 
     def add(self, follower: Follower) -> RoostError | None:
-        """Adds a follower, or returns why it cannot be."""
+        """Adds a follower. Returns an error if that is not possible."""
         topic, group = follower.topic, follower.options.group
         if "," in topic:
             return RoostError("INVALID_MESSAGE", "A topic's name has no comma: give a list.")
@@ -88,7 +87,7 @@ class Subscriptions:
         return None
 
     def remove(self, follower: Follower, error: RoostError | None = None) -> None:
-        """Ends a follower: with an error against its caller's will, without one as the caller wants."""
+        """Ends a follower. `error` is None if the caller ended the subscription."""
         feed = self.feeds.get(follower.topic)
         is_joined = feed is not None and follower in feed.followers
         if not is_joined and follower not in self._paused:
@@ -104,7 +103,7 @@ class Subscriptions:
             self._left(feed)
 
     def end(self, feed: Feed, error: RoostError | None = None) -> None:
-        """Ends all followers of a feed that the node has no more."""
+        """Ends all followers of a feed that the node no longer sends."""
         feed.is_ending = True
         feed.plan = None
         for follower in list(feed.followers):
@@ -117,7 +116,7 @@ class Subscriptions:
             self.remove(follower)
 
     def pause(self, follower: Follower) -> None:
-        """The reader is behind. It gets no messages until it goes on, and then those that come after its place."""
+        """Pauses delivery to a slow reader. `proceed` later resumes from the same position."""
         if follower.is_ended or follower.is_paused:
             return
         follower.is_paused = True
@@ -131,7 +130,7 @@ class Subscriptions:
         self._left(feed)
 
     def proceed(self, follower: Follower) -> None:
-        """The reader has caught up."""
+        """Resumes delivery after the reader has caught up."""
         if follower.is_ended or not follower.is_paused:
             return
         follower.is_paused = follower.live = False
@@ -139,10 +138,10 @@ class Subscriptions:
         self._start_next()
 
     def connected(self) -> None:
-        """A node has been connected to: everything goes on from where it was."""
+        """Resumes all subscriptions on a new connection."""
         self._moved.clear()
         self._deferred.clear()
-        # Those of a feed that have a place are resumed with it.
+        # Followers that have a position resume with their feed, so they do not need to join again.
         self._joining = {each: None for each in self._joining if each in self._paused or not each.is_started}
         for feed in self.feeds.values():
             feed.is_busy = False
@@ -160,7 +159,7 @@ class Subscriptions:
                 follower.live = False
 
     def retry(self) -> None:
-        """Twice a second: tries again what a node could not do yet."""
+        """Retries failed resumes. Called twice per second."""
         self.is_waiting = False
         for feed in list(self.feeds.values()):
             if feed.is_waiting:
@@ -194,11 +193,11 @@ class Subscriptions:
                 self._machine.notify(follower, "gap", {**frame, "from": max(frame["from"], seen + 1)})
 
     def on_unsubscribed(self, frame: Frame) -> None:
-        """The node has ceased to send a topic, by whichever subscription."""
+        """Handles a topic that the node no longer sends, whether it was subscribed to by name or by wildcard."""
         topic, code = frame["topic"], frame["code"]
         feed = self.feeds.get(topic)
         if code == "INTERNAL_ERROR":
-            # It could not read what comes next: whoever waits for that asks again.
+            # The node could not read the next messages, so the affected feeds resubscribe.
             for each in [feed] if feed and feed.group else self._related(topic):
                 each.is_waiting = not each.is_busy
             self.is_waiting = True
@@ -207,7 +206,7 @@ class Subscriptions:
             for follower in each.followers:
                 follower.topic_ended(topic, self._machine.now)
         error = RoostError(code, frame["error"])
-        # Where a subscribe is under way, its answer says what is true now.
+        # If a subscribe is in flight, its response determines whether the feed ends.
         if feed and not feed.is_busy:
             self.end(feed, error)
         elif code == "CONNECTION_LIMIT":
@@ -233,14 +232,14 @@ class Subscriptions:
         self._notify_all(feed, "typing", list(typists.values()))
 
     def on_request(self, frame: Frame) -> None:
-        """A request that this client, as a responder, is to answer."""
+        """Passes an incoming request to the topic's responder."""
         feed = self.feeds.get(frame["topic"])
         responder = next((each for each in feed.followers if each.options.respond), None) if feed else None
         if responder:
             self._machine.respond(responder, frame)
 
     def _receivers(self, topic: str) -> list[Follower]:
-        """The followers that take the messages of a topic now."""
+        """Returns the followers that currently receive a topic's messages."""
         if any(topic_matches(each, topic) for each in self._moved):
             return []
         named = self.feeds.get(topic)
@@ -263,7 +262,7 @@ class Subscriptions:
         return feed
 
     def _left(self, feed: Feed) -> None:
-        """A follower has left a feed. The last one ends it."""
+        """Updates a feed after a follower has left. Removes the feed if it has no followers."""
         if feed.followers:
             return self._check(feed)
         del self.feeds[feed.topic]
@@ -278,7 +277,7 @@ class Subscriptions:
         self._start_next()
 
     def _start_next(self) -> None:
-        """Goes on with what has waited, in its order, unless something is under way that it shares messages with."""
+        """Resumes deferred feeds and starts waiting followers, in order, unless an overlapping feed is busy."""
         if not self._machine.is_connected:
             return
         for feed in list(self._deferred):
@@ -311,7 +310,7 @@ class Subscriptions:
             follower.recovered, follower.missed = recovered, missed
 
         if is_shared and since is None and not is_wildcard(topic):
-            # The others may still be reading what is old: the newest place is not theirs.
+            # Other followers may still need older messages, so the feed must not move to the newest position.
             def described(data: Any) -> None:
                 place({topic: data["heads"]})
                 if feed.is_started:
@@ -332,7 +331,7 @@ class Subscriptions:
         self._ask(feed, "subscribe", self._plan(feed, since), refused, subscribed)
 
     def _rewind(self, topic: str) -> None:
-        """A follower that has gone may have moved the place from which others are sent the same messages."""
+        """Resumes overlapping feeds, because a removed follower may have moved their position."""
         if not self._machine.is_connected:
             return
         for feed in [each for each in self._related(topic) if each.is_started]:
@@ -340,11 +339,11 @@ class Subscriptions:
             self._resume(feed)
 
     def _resume(self, feed: Feed) -> None:
-        """Asks for a feed from the earliest place of all who share messages with it."""
+        """Resubscribes from the earliest position of all followers that share messages with this feed."""
         feed.is_waiting = False
         self._deferred.pop(feed, None)
         if not feed.is_started:
-            # Those who had a place have gone.
+            # No remaining follower has a position.
             if feed.topic in self._moved:
                 del self._moved[feed.topic]
                 self._rewind(feed.topic)
@@ -367,7 +366,7 @@ class Subscriptions:
 
         def accepted(data: Any) -> None:
             if feed in self._deferred:
-                return  # the place has changed since
+                return  # the position changed while the request was in flight
             self._moved.pop(feed.topic, None)
             feed.attempts = 0
             cursor = data.get("cursor") or {}
@@ -391,7 +390,7 @@ class Subscriptions:
         refused: Callable[[RoostError], None],
         accepted: Callable[[Any], None],
     ) -> None:
-        """Sends one request about a feed. Its answer counts only while the feed is there."""
+        """Sends one request about a feed. The response is ignored if the feed no longer exists."""
         feed.is_busy = True
         if method == "subscribe":
             feed.plan = json.dumps(self._plan(feed))
@@ -404,7 +403,7 @@ class Subscriptions:
             if feed.strikes >= GUILTY:
                 self.end(feed, error)
             if feed.strikes or not self._machine.is_connected:
-                return  # the next node is asked anew
+                return  # the client retries after reconnecting
             if error:
                 refused(error)
             else:
@@ -415,7 +414,7 @@ class Subscriptions:
         self._machine.ask(method, attributes, answered, feed.strikes)
 
     def _delivering(self, feed: Feed) -> None:
-        """The node sends what the feed's followers want, from now on. Those that still wait have another place."""
+        """Marks a feed's followers as active, except those that are still waiting to join at another position."""
         for follower in feed.followers:
             if follower.is_started and follower not in self._joining:
                 follower.live = True
@@ -424,7 +423,7 @@ class Subscriptions:
             self._ask_presence(feed)
 
     def _check(self, feed: Feed) -> None:
-        """Asks anew if what the followers of a feed want together has changed."""
+        """Resubscribes if the feed's followers now need different options."""
         is_started = feed.is_started
         if not self._machine.is_connected or feed.is_ending or feed.is_busy or (feed.is_waiting and is_started):
             return
@@ -432,7 +431,7 @@ class Subscriptions:
             self._resume(feed)
 
     def _plan(self, feed: Feed, since: Any = None) -> dict[str, Any]:
-        """What the node is asked for on behalf of all followers of a feed."""
+        """Returns the subscribe options that suit all followers of a feed."""
         every = [follower.options for follower in feed.followers]
         plan: dict[str, Any] = {"topicName": feed.topic}
         if since is not None:
@@ -452,7 +451,7 @@ class Subscriptions:
         return plan
 
     def _related(self, topic: str) -> list[Feed]:
-        """The feeds that may share messages with a topic or wildcard, its own included."""
+        """The feeds that may share messages with a topic or wildcard, including its own feed."""
         if is_wildcard(topic):
             feeds = list(self.feeds.values())
         else:
@@ -466,11 +465,11 @@ class Subscriptions:
         return [feed for feed in feeds if not feed.group and overlaps(feed.topic)]
 
     def _sharing(self, topic: str) -> list[Follower]:
-        """The followers with a place who may share messages with a topic or wildcard."""
+        """Returns the followers that have a position and may share messages with a topic or wildcard."""
         return [each for feed in self._related(topic) for each in feed.followers if each.is_started]
 
     def _since(self, topic_filter: str) -> dict[str, Any]:
-        """The earliest place of all who follow a topic, or each topic of a wildcard."""
+        """Returns the earliest position of all followers of a topic, or of each topic that a wildcard matches."""
         followers = self._sharing(topic_filter)
 
         def earliest(topic: str) -> Offsets:
@@ -485,7 +484,7 @@ class Subscriptions:
         return {topic: earliest(topic) for topic in topics if topic_matches(topic_filter, topic)}
 
     def _forget(self, feed: Feed, error: RoostError) -> bool:
-        """Drops the places that a node has forgotten, and tells of them. Returns whether there were any."""
+        """Drops the positions that the node has forgotten, and reports them as gaps. Returns whether there were any."""
         has_found = False
         for follower in self._sharing(feed.topic):
             for topic, place in follower.places.items():
@@ -497,7 +496,10 @@ class Subscriptions:
         return has_found
 
     def _ask_presence(self, feed: Feed) -> None:
-        """After each subscribe: the old connection's membership has ended, and the node's list is the truth."""
+        """
+        Sends this client's state and requests the member list. Runs after each subscribe, because a new connection is a
+        new member.
+        """
         members, topic = feed.members, {"topicName": feed.topic}
         if members.typists:
             members.typists.clear()

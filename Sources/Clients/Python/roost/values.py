@@ -1,4 +1,4 @@
-"""What the client hands over."""
+"""The value types that the client returns."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass
 from typing import Any, Callable, Union
 
-#: What has been seen: offsets by partition, of a wildcard by topic and partition.
+#: A position in a topic: `{partition: last offset read}`. For a wildcard: `{topic: {partition: offset}}`.
 Cursor = dict[str, Any]
 #: Where a subscription or a page of history starts: `"beginning"`, a cursor, `{"last": 50}`, or
 #: `{"time": "2026-01-31T12:00:00Z"}`.
@@ -19,26 +19,26 @@ class Event:
     """One message."""
 
     topic: str
-    #: The event's name: `new-message` unless its publisher gave another.
+    #: The event name that the publisher set. Default: `new-message`.
     event: str
     #: The JSON value; `str` for a text message, and `bytes` for a binary message.
     data: Any
     #: Unique in the cluster.
     id: str
     partition: str
-    #: Dense from 1 in its partition.
+    #: The message's position in its partition. Offsets start at 1 and are consecutive.
     offset: int
     #: ISO 8601 in UTC.
     timestamp: str
-    #: The session that published it, or `database`.
+    #: The id of the publisher's session, or `database`.
     source: str = ""
-    #: Who published it; empty where nobody was logged in.
+    #: The user who published the message. Empty if the publisher was not logged in.
     user: str = ""
     key: str | None = None
     message_id: str | None = None
     #: The version of a table's row.
     revision: int | None = None
-    #: The queue group that shares the message, and how often it was given out.
+    #: For queue groups only: the name of the group, and the number of this delivery attempt, starting at 1.
     group: str | None = None
     attempt: int | None = None
     headers: Mapping[str, str] | None = None
@@ -70,9 +70,9 @@ class Gap:
 
     topic: str
     partition: str
-    #: `expired`, `lost`, `overrun`, `destroyed`, `CURSOR_TOO_OLD`, or `unannounced`: the node did not explain the jump.
+    #: `expired`, `lost`, `overrun`, `destroyed`, `CURSOR_TOO_OLD`, or `unannounced` (the node gave no reason).
     reason: str
-    #: The first and the last missing offset, where they are known.
+    #: The first and the last missing offset, if known.
     first: int | None = None
     last: int | None = None
 
@@ -87,7 +87,7 @@ class Member:
 
     #: The connection's `session_id`.
     connection: str
-    #: Empty where nobody was logged in.
+    #: The user name. Empty if the connection is not logged in.
     user: str
     node: str
     state: Any = None
@@ -99,7 +99,10 @@ class Member:
 
 @dataclass(frozen=True)
 class Presence:
-    """Who is in a topic, and what has changed since the last call. Of more than 200 members only `count` is told."""
+    """
+    A topic's current members, and the changes since the last `on_presence` call. If the topic has more than 200
+    members, only `count` is reported.
+    """
 
     members: list[Member]
     count: int
@@ -123,7 +126,7 @@ class Published:
     partition: str
     offset: int
     timestamp: str
-    #: What was reached: `accepted`, `stored` or `replicated`.
+    #: The acknowledgement level reached: `accepted`, `stored` or `replicated`.
     ack: str
 
 
@@ -134,7 +137,7 @@ class Page:
     messages: list[Event]
     #: Whether there is another page.
     more: bool
-    #: Give it as `since` for the next page. None in pages that go backwards.
+    #: Pass this as `since` to get the next page. None when you page backward.
     cursor: Cursor | None = None
 
 
@@ -142,13 +145,13 @@ class Page:
 class Session:
     """The connection to a node."""
 
-    #: Empty where nobody is logged in.
+    #: The user name. Empty if the client is not logged in.
     user: str
     session_id: str
     node: str
     cluster: str
     groups: list[str]
-    #: When the token ends, ISO 8601 in UTC.
+    #: When the token expires: ISO 8601 in UTC.
     expires_at: str | None = None
 
     @classmethod
@@ -165,14 +168,14 @@ class Session:
 
 @dataclass(frozen=True)
 class Disconnection:
-    """The end of a connection, or of an attempt to make one."""
+    """A closed connection or a failed connection attempt."""
 
     code: int
     reason: str
     url: str
-    #: None where there was no session yet.
+    #: None if no session had started.
     node: str | None
-    #: Seconds until the next attempt; None if there is none.
+    #: Seconds until the next attempt; None if the client will not retry.
     retry_in: float | None
 
 
@@ -182,9 +185,9 @@ class IncomingRequest:
 
     topic: str
     data: Any
-    #: Who asks; empty where nobody is logged in.
+    #: The user who sent the request. Empty if the requester is not logged in.
     user: str
-    #: `await request.reply(part)` sends a part of the answer. What the function returns is its end.
+    #: `await request.reply(part)` sends a partial reply. The responder's return value is the final reply.
     reply: Callable[[Any], Awaitable[None]]
 
     @classmethod
