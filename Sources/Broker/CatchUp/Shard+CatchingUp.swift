@@ -70,6 +70,7 @@ extension Shard {
             sessions.completeDeferredReply(of: connection)
             answer(result, ofRow: key, name, sessionIndex, reference, &turn)
             startReads(sessionIndex, &turn)
+        case .retained(let connection, let lookup): retainedRead(result, lookup, connection, &turn)
         case .removal(let name):
             removalRead(id, result, of: name, &turn)
         case .resolve(let task, let connection, let name):
@@ -123,6 +124,7 @@ extension Shard {
                 sessions[sessionIndex].pendingCursorEntries -= read.excessEntryCount
                 start(read, for: purpose, reference, sessionIndex, &turn)
             case .presence(let reference, let name): readPresence(name, reference, sessionIndex, &turn)
+            case .retained(let lookup): continueLookup(lookup, sessionIndex, &turn)
             case .list(var listing):
                 if continueListing(with: &listing, sessionIndex, &turn) { continue }
                 sessions[sessionIndex].reads.requeue(.list(listing))

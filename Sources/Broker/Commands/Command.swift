@@ -16,6 +16,8 @@ package enum Command: Sendable {
     indirect case history(History)
     /// Reads one row of a table.
     case row(TopicName, key: String)
+    /// Reads a page of the retained messages that the session may read. `after` is ``RetainedPage/next``.
+    indirect case retained(TopicFilter, after: TopicName?)
     /// Runs a query. Answered by one or more ``Reply/rows(_:)``.
     indirect case query(Query)
     /// Cancels the session's queries that were started with this request id. Each query ends with a chunk that reports
@@ -154,6 +156,8 @@ package enum Command: Sendable {
         package var key: String?
         package var messageID: String?
         package var acknowledgement: Acknowledgement
+        /// Whether a memory topic answers `stored` and `replicated` like `accepted`. If false, it refuses them.
+        package var acceptsMemoryTopic = false
         package var timeToLive: Duration?
         /// If set, a missing topic is created with these settings, provided that the session may create it.
         package var createsTopic: TopicDefaults?

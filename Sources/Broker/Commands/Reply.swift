@@ -17,6 +17,7 @@ package enum Reply: Sendable {
     indirect case history(TopicName, TopicPage)
     /// The newest version of a row.
     case row(TopicName, Sequenced)
+    indirect case retained(RetainedPage)
     /// One chunk of a query's result. The last chunk has an `end`.
     indirect case rows(QueryChunk)
     /// How many queries were cancelled.
@@ -57,6 +58,7 @@ extension Reply {
         case (_, .refused), (.subscribe, .subscribed), (.unsubscribe, .unsubscribed), (.publish, .published),
             (.createTopic, .topicCreated), (.destroyTopic, .topicDestroyed), (.listTopics, .topics),
             (.describeTopic, .topic), (.changeTopic, .topicChanged), (.topicPermission, .permission),
+            (.retained, .retained),
             (.history, .history), (.row, .row), (.query, .rows), (.cancelQuery, .queriesCancelled),
             (.authenticate, .authenticated), (.presence, .presence), (.setPresence, .presenceSet),
             (.typing, .typingNoted), (.request, .requested), (.reply, .requested), (.acknowledge, .acknowledged),

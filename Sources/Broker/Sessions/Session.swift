@@ -80,6 +80,8 @@ package struct Session {
         indirect case answer(RequestReference, Shard.ReadPurpose, TopicRead)
         /// Lists topics for a request of the client.
         indirect case list(TopicListing)
+        /// Reads retained messages for a request of the client.
+        indirect case retained(RetainedLookup)
         /// Lists who is present in a topic, for a request of the client.
         indirect case presence(RequestReference, TopicName)
     }

@@ -40,6 +40,9 @@ extension Shard {
         if tracing.isWatching { trace(item, message, topic, &turn) }
         let lost = item.isLost ? message.offset : message.offset - 1
         if message.row?.readers != nil { restrict(topic, &turn) }
+        if message.row != nil, message.topic == .retained, !item.isSilent {
+            retainedChanged(message, at: item.sequence)
+        }
         if let session = message.excludedSession { unlist(session, from: topic, &turn) }
         if lost > head {
             let gap = Gap(partition: partition, from: head + 1, to: lost, reason: jumpReason(topic))

@@ -14,7 +14,7 @@ struct PublishBatch {
         let topic: TopicName
         let acknowledgement: Acknowledgement
         /// Why the message was refused; nil if it is in `drafts`.
-        let refusal: Refusal?
+        var refusal: Refusal?
     }
 }
 
@@ -33,21 +33,27 @@ extension Shard {
             } catch { refusal = error }
         }
         if refusal == nil, row != nil, removals[publish.topic]?.isFull == true { refusal = .rateLimited }
-        let entry = PublishBatch.Entry(
+        var level = publish.acknowledgement
+        if publish.acceptsMemoryTopic, level.waits, topics[publish.topic]?.definition.durability == .memory {
+            level = .accepted
+        }
+        var entry = PublishBatch.Entry(
             connection: sessions[sessionIndex].connection, reference: reference, topic: publish.topic,
-            acknowledgement: publish.acknowledgement, refusal: refusal)
+            acknowledgement: level, refusal: refusal)
         guard refusal == nil else { return batch.entries.append(entry) }
         let draft = Draft(
             topic: publish.topic, event: publish.event, key: key,
             publisher: publish.publisher ?? sessions[sessionIndex].principal.user,
             source: publish.isFromDatabase ? "database" : sessions[sessionIndex].name, messageID: publish.messageID,
             timeToLive: publish.timeToLive, payload: payload,
-            needsOwnRecord: publish.acknowledgement == .replicated, isAwaited: publish.acknowledgement.waits,
+            needsOwnRecord: level == .replicated, isAwaited: level.waits,
             row: row,
             metadata: MessageMetadata(
                 contentType: publish.contentType, headers: publish.headers, excludedSession: publish.excludedSession))
+        entry.refusal = retain(draft)
+        guard entry.refusal == nil else { return batch.entries.append(entry) }
         let waitsForRow = row != nil && (draft.endsRow || removals[publish.topic] != nil)
-        if waitsForRow || publish.acknowledgement.waits { sessions[sessionIndex].deferReply() }
+        if waitsForRow || level.waits { sessions[sessionIndex].deferReply() }
         if waitsForRow {
             removals[publish.topic, default: RowDeletionQueue()].append(draft, entry)
             batch.removals.insert(publish.topic)
@@ -152,7 +158,7 @@ extension Shard {
         if case .changed(_?) = publish.readers, definition.kind == .stream {
             return .invalidMessage("topic \"\(publish.topic)\" is a stream: only rows of a table have \"readers\"")
         }
-        if definition.durability == .memory, publish.acknowledgement.waits {
+        if definition.durability == .memory, publish.acknowledgement.waits, !publish.acceptsMemoryTopic {
             return .notSupported(
                 "topic \"\(publish.topic)\" is kept in memory: \"ack\" may be \"none\" or \"accepted\"")
         }

@@ -61,6 +61,7 @@ extension Shard {
         case .history(let history):
             readHistory(history, reference, sessionIndex, &turn)
         case .row(let name, let key): readRow(name, key, reference, sessionIndex, &turn)
+        case .retained(let filter, let last): readRetained(filter, after: last, reference, sessionIndex, &turn)
         case .query(let query): startQuery(query, reference, sessionIndex, &turn)
         case .cancelQuery(let id): cancelQueries(id, reference, sessionIndex, &turn)
         case .presence(let name):

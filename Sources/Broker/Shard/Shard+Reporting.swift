@@ -42,7 +42,8 @@ extension Shard {
                 turn.emit(.notify(connection, .figures(report)))
             }
         case .trace(let number): traceReported(number, result, &turn)
-        case .resolve, .follow, .history, .row, .removal, .describe, .presence, .group, .groupRecords, nil: break
+        case .resolve, .follow, .history, .row, .retained, .removal, .describe, .presence, .group, .groupRecords, nil:
+            break
         }
     }
 

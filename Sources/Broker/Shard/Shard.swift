@@ -54,6 +54,7 @@ package struct Shard {
         case history(ConnectionID, RequestReference, TopicName, rowsOnly: Bool)
         case row(ConnectionID, RequestReference, TopicName, key: String)
         case removal(TopicName)
+        indirect case retained(ConnectionID, RetainedLookup)
         case describe(ConnectionID, RequestReference)
         case presence(ConnectionID, RequestReference, TopicName)
         case cluster(ConnectionID, RequestReference)

@@ -66,6 +66,7 @@ extension Shard {
         // The topic's dead letters are deleted too. Otherwise, the next owner of a topic with this name could read
         // them.
         if case .success = result, let letters = name.deadLetters { _ = ledger.destroyTopic(letters) }
+        if case .success = result { deleteRetained(of: name) }
         finishWrite(action, result, reference, sessionIndex, &turn) {
             .topicDestroyed($0.name)
         }

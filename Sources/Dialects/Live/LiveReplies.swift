@@ -95,6 +95,7 @@ enum LiveReplies {
         case .presenceSet(let topic), .typingNoted(let topic): name(topic, nil, to: &writer)
         case .requested(let progress): LiveRequests.write(progress, to: &writer)
         case .acknowledged(let number): LiveGroups.write(acknowledged: number, to: &writer)
+        case .retained: preconditionFailure("no method of /live reads retained messages")
         case .consumer(let reply): LiveConsumers.write(reply, to: &writer)
         case .authenticated(let principal): LiveNotices.write(principal, to: &writer)
         case .queriesCancelled(let count):

@@ -173,7 +173,7 @@ package final class RustyDBConversation: Dialect {
             return [.end(branch), .send(replies.refusal(refusal, id: reference.id))]
         case .unsubscribed, .published, .topicCreated, .topicChanged, .topicDestroyed, .topics, .topic, .permission,
             .history, .row, .rows, .queriesCancelled, .presence, .presenceSet, .typingNoted, .requested, .acknowledged,
-            .consumer,
+            .consumer, .retained,
             .authenticated, .cluster, .figures, .traced,
             .pong:
             return [.send(replies.text(reply, to: reference))]

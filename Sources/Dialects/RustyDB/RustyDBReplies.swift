@@ -100,7 +100,7 @@ struct RustyDBReplies {
             }
         case .subscribed, .unsubscribed, .topicCreated, .topicChanged, .topicDestroyed, .topics, .topic, .permission,
             .history, .row, .rows, .queriesCancelled, .presence, .presenceSet, .typingNoted, .requested, .acknowledged,
-            .consumer,
+            .consumer, .retained,
             .cluster, .figures, .followingFigures, .traced:
             self.refusal(.internal("the broker sent an unexpected reply"), id: id)
         }

@@ -42,6 +42,9 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     /// The log of operators' actions. Only nodes write to it, and only users with the right to monitor can read it.
     package static let audit = TopicName(checked: "$audit")
 
+    /// The table with the retained message of each topic.
+    package static let retained = TopicName(checked: "$retained")
+
     package var description: String { text }
 
     package static func < (left: TopicName, right: TopicName) -> Bool { left.text < right.text }

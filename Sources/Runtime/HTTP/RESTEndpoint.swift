@@ -268,7 +268,8 @@ struct RESTEndpoint: Sendable {
         case .history(_, let page): .success { $0.history(page) }
         case .row(_, let item): .success { $0.row(item) }
         case .subscribed, .unsubscribed, .topicCreated, .topics, .permission, .rows, .queriesCancelled, .presence,
-            .presenceSet, .typingNoted, .requested, .acknowledged, .consumer, .authenticated, .cluster, .figures,
+            .presenceSet, .typingNoted, .requested, .acknowledged, .consumer, .retained, .authenticated, .cluster,
+            .figures,
             .followingFigures, .traced, .pong,
             .refused:
             throw unexpected

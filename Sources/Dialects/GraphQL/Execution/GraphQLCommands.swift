@@ -152,7 +152,7 @@ extension GraphQLResolved {
         case .refused(let refusal): throw GraphQLError(refusal, at: nil, path: [])
         case .subscribed, .unsubscribed, .permission, .row, .rows, .queriesCancelled, .presence, .presenceSet,
             .typingNoted,
-            .requested, .acknowledged, .consumer, .authenticated, .followingFigures, .traced, .pong:
+            .requested, .acknowledged, .consumer, .retained, .authenticated, .followingFigures, .traced, .pong:
             throw GraphQLError(GraphQLExecution.unexpectedReply, at: nil, path: [])
         }
     }

@@ -1,0 +1,100 @@
+import Model
+
+extension Shard {
+    /// Stores a message as its topic's retained message, if it has the marker. Returns the reason if that fails.
+    /// Tables have no retained message, because their rows have separate permissions.
+    ///
+    /// Call it before the message is sequenced. The message's acknowledgement then covers the row, and a subscriber
+    /// that comes too late for the message finds the row.
+    mutating func retain(_ draft: Draft) -> Refusal? {
+        guard draft.metadata?.headers.contains(RetainedMessage.marker) == true, draft.row == nil,
+            let generation = topics[draft.topic]?.definition.generation
+        else { return nil }
+        // If the creation fails, another loop was faster, or the write below fails too.
+        if topics.index(of: .retained) == nil { _ = ledger.createTopic(RetainedMessage.tableCreation) }
+        switch ledger.publish([RetainedMessage.row(for: draft, generation: generation)]).first {
+        case .failure(.rowUnknown), .success, nil: return nil
+        case .failure(let refusal): return refusal
+        }
+    }
+
+    /// Frees the retained message of a deleted topic. If this fails, readers ignore the row because of its generation.
+    func deleteRetained(of name: TopicName) {
+        if topics.index(of: .retained) != nil { _ = ledger.publish([RetainedMessage.deletion(of: name)]) }
+    }
+
+    /// Notes that a row of `$retained` has changed.
+    mutating func retainedChanged(_ row: Message, at sequence: UInt64) {
+        guard let name = try? TopicName(row.key ?? ""), let topic = topics.index(of: name) else { return }
+        topics[topic].retainedSequence = sequence
+    }
+
+    mutating func readRetained(
+        _ filter: TopicFilter, after last: TopicName?, _ reference: RequestReference, _ sessionIndex: SessionIndex,
+        _ turn: inout Turn
+    ) {
+        deliver(ledger.drainMailbox(), &turn)
+        var lookup = RetainedLookup(reference: reference, names: [], page: RetainedPage())
+        if let name = filter.exact {
+            lookup.names = [name]
+        } else if topics.index(of: .retained) != nil {
+            let portion = topics.names.matching(filter, after: last, limit: RetainedLookup.topicLimit)
+            (lookup.names, lookup.page.next) = (portion.names[...], portion.last)
+        }
+        sessions[sessionIndex].deferReply()
+        sessions[sessionIndex].reads.enqueue(.retained(lookup))
+        // A search through many names must let other connections run between its pages.
+        guard last == nil else { return turn.schedule(.listing(sessions[sessionIndex].connection), at: .zero) }
+        startReads(sessionIndex, &turn)
+    }
+
+    /// Reads the next row of a lookup, or replies if none is left.
+    mutating func continueLookup(_ lookup: RetainedLookup, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        var lookup = lookup
+        let connection = sessions[sessionIndex].connection
+        lookup.names = lookup.names.drop { readable($0, sessionIndex) == nil }
+        guard let name = lookup.names.first, let table = topics[.retained]?.definition else {
+            let now = turn.now.wall
+            lookup.page.messages.removeAll { !isCurrent($0, at: now, sessionIndex) }
+            sessions[sessionIndex].completeDeferredReply()
+            return turn.answer(.retained(lookup.page), connection, lookup.reference)
+        }
+        let read = TopicRead(
+            topic: table.name, generation: table.generation, mode: .row(name.text, through: topics.deliveredThrough),
+            messageLimit: 1, byteLimit: settings.pageBytes)
+        let id = turn.newRead(for: .retained(connection, lookup))
+        sessions[sessionIndex].reads.readStarted()
+        turn.emit(.read(id, read))
+    }
+
+    /// Handles the log's answer for the first name of a lookup.
+    mutating func retainedRead(
+        _ result: Result<TopicPage, Refusal>, _ lookup: RetainedLookup, _ connection: ConnectionID, _ turn: inout Turn
+    ) {
+        guard let sessionIndex = sessions.index(of: connection) else { return }
+        sessions[sessionIndex].reads.readEnded()
+        switch result {
+        case .failure(let refusal):
+            sessions[sessionIndex].completeDeferredReply()
+            turn.refuse(refusal, connection, lookup.reference)
+        case .success(let rows):
+            var lookup = lookup
+            let name = lookup.names.removeFirst()
+            lookup.page.messages += rows.messages.compactMap(RetainedMessage.init(row:))
+            let bytes = lookup.page.messages.reduce(0) { $0 + $1.message.size }
+            let isFull = bytes >= settings.pageBytes || lookup.page.messages.count >= RetainedLookup.messageLimit
+            if isFull, !lookup.names.isEmpty { (lookup.names, lookup.page.next) = ([], name) }
+            sessions[sessionIndex].reads.enqueue(.retained(lookup))
+        }
+        startReads(sessionIndex, &turn)
+    }
+
+    /// Whether a message may still be sent. If it was replaced during the lookup, the subscriber gets its successor
+    /// live, and the old message must not arrive after that.
+    private func isCurrent(_ retained: RetainedMessage, at now: WallTime, _ sessionIndex: SessionIndex) -> Bool {
+        guard let topic = readable(retained.message.topic, sessionIndex) else { return false }
+        return topics[topic].definition.generation == retained.message.generation
+            && topics[topic].retainedSequence <= retained.row.sequence
+            && retained.message.expiry.map { $0 > now } ?? true
+    }
+}
