@@ -49,7 +49,7 @@ let package = Package(
             dependencies: ["Model", deque, .product(name: "OrderedCollections", package: "swift-collections")]),
         .target(name: "Clustering", dependencies: ["Model", deque]),
         .target(name: "Broker", dependencies: ["JSON", "Model", deque]),
-        .target(name: "Dialects", dependencies: ["Broker", "JSON", "Model"]),
+        .target(name: "Dialects", dependencies: ["Broker", "JSON", "Model", deque]),
 
         // The Swift client, which the `roost` command also uses. Other packages depend on it, so neither it nor its
         // dependencies may use unsafe flags.

@@ -23,6 +23,13 @@ data: /var/lib/roost
 #tls-client-auth: none
 #tls-min-version: "1.2"
 
+# The ports for MQTT. By default, they are 1883 and 8883 on the hosts of listen and tls-listen. "off" disables a port.
+#mqtt:
+#  listen: 0.0.0.0:1883
+#  tls-listen: 0.0.0.0:8883
+#  session-expiry-seconds: 604800
+#  keep-alive-seconds: 60
+
 # --- The cluster -----------------------------------------------------------------------------------------------------
 
 # The addresses for other nodes: gossip uses UDP, the bus uses TCP. Open both ports only between the nodes.

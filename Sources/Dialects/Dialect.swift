@@ -57,6 +57,12 @@ package protocol Dialect: AnyObject {
     /// Returns the steps to take when the delay of the last ``DialectStep/wake(after:)`` has elapsed.
     func stepsWhenDue() -> [DialectStep]
 
+    /// Returns a binary message to send just before the node closes the connection; nil for none.
+    func lastMessage(beforeClosingWith code: UInt16, reason: String) -> [UInt8]?
+
+    /// Returns the requests that must still run after the connection has closed. They get no replies.
+    func finalRequests() -> [Request]
+
     /// Whether the connection is closed (1000) after this reply.
     func ends(after reply: Reply, to reference: RequestReference) -> Bool
 
@@ -86,6 +92,10 @@ extension Dialect {
     package func steps(forBinary bytes: [UInt8]) -> [DialectStep]? { nil }
 
     package func stepsWhenDue() -> [DialectStep] { [] }
+
+    package func lastMessage(beforeClosingWith code: UInt16, reason: String) -> [UInt8]? { nil }
+
+    package func finalRequests() -> [Request] { [] }
 
     package func ends(after reply: Reply, to reference: RequestReference) -> Bool { false }
 

@@ -19,6 +19,12 @@ package enum DialectStep: Sendable {
     case close(code: UInt16, reason: String)
     /// Call ``Dialect/stepsWhenDue()`` after a delay. Replaces the previous delay.
     case wake(after: Duration)
+    /// Check a user's password. The reply is the same as for ``Command/authenticate(token:)``.
+    indirect case logIn(user: String, password: String, RequestReference)
+    /// Stop or resume reading from the client.
+    case setReading(Bool)
+    /// Use the new value of ``Dialect/encoding``. Allowed only before the first subscription.
+    case updateEncoding
 }
 
 /// Identifies a branch within its connection.

@@ -14,9 +14,10 @@ package struct ConversationContext: Sendable {
 
     /// - Parameter limits: the limits to announce to clients; `nil` to announce none.
     package init(
-        node: String, cluster: String, limits: SessionLimits? = nil, clock: @escaping @Sendable () -> WallTime
+        node: String, cluster: String, limits: SessionLimits? = nil, mqtt: MQTTSettings = MQTTSettings(),
+        clock: @escaping @Sendable () -> WallTime
     ) {
-        self.node = Node(name: node, cluster: cluster, limits: limits)
+        self.node = Node(name: node, cluster: cluster, limits: limits, mqtt: mqtt, started: clock())
         self.clock = clock
     }
 
@@ -26,11 +27,16 @@ package struct ConversationContext: Sendable {
         package let name: String
         package let cluster: String
         let limits: SessionLimits?
+        let mqtt: MQTTSettings
+        /// When the node began to serve clients.
+        let started: WallTime
 
-        init(name: String, cluster: String, limits: SessionLimits?) {
+        init(name: String, cluster: String, limits: SessionLimits?, mqtt: MQTTSettings, started: WallTime) {
             self.name = name
             self.cluster = cluster
             self.limits = limits
+            self.mqtt = mqtt
+            self.started = started
         }
     }
 }
@@ -72,6 +78,7 @@ package enum DialectTable {
     {
         switch path {
         case "/live": WebSocketEndpoint { LiveConversation($0, query: query) }
+        case "/mqtt": WebSocketEndpoint(subprotocols: MQTTConversation.subprotocols) { MQTTConversation($0) }
         case "/ws": WebSocketEndpoint { SQLatteConversation($0) }
         case "/ws/chat", "/ws/chat/": WebSocketEndpoint { _ in NewLoomConversation(.chat) }
         case "/ws/streams", "/ws/streams/": WebSocketEndpoint { _ in NewLoomConversation(.streams) }
@@ -88,6 +95,14 @@ package enum DialectTable {
         case "/echo" where testEndpoints: WebSocketEndpoint { _ in EchoConversation() }
         default: nil
         }
+    }
+
+    /// Whether a connection's first byte belongs to the protocol that runs directly on TCP, which is MQTT.
+    package static func beginsSocket(_ byte: UInt8) -> Bool { byte >> 4 == MQTTPacket.Kind.connect.rawValue }
+
+    /// Creates the conversation for plain TCP. With a refusal, it only tells the client why it is not admitted.
+    package static func socket(_ context: ConversationContext, refusal: Refusal?) -> any Dialect {
+        MQTTConversation(context, refusal: refusal)
     }
 
     /// Creates the conversation of a stream, or refuses the request.

@@ -14,6 +14,7 @@ import time
 from cluster import Node
 from crowd import address, reset, upgrade
 from hostile_inputs import STREAMS, TABLE, Inputs, Known, quoted
+from mqtt import hostile_packets
 from wire import masked
 
 # The endpoints to attack, each with its method of `Inputs` and its relative frequency. The patterns are those of
@@ -21,6 +22,7 @@ from wire import masked
 ENDPOINTS = {
     "/live": ("live", 10), "/api/v1/stream": ("rusty", 5), "/ws": ("sqlatte", 5), "/graphql/ws": ("graphql_message", 5),
     "/ws/chat": ("chat", 1), "/ws/chat/": ("chat", 3), "/ws/streams": ("chat", 1), "/ws/streams/": ("chat", 1),
+    "/mqtt": ("mqtt", 4),
     "/api/v1/metrics/stream": ("rusty", 1), "/api/v1/documents/collections/*/watch": ("rusty", 2),
     "/environment/*/proxy/api/ws/v2/sql/execute": ("lenses", 2),
     "/api/v1/environments/*/proxy/api/ws/v2/sql/execute": ("lenses", 2),
@@ -49,7 +51,7 @@ class Client(threading.Thread):
             try:
                 wire = socket.create_connection(address(self.node), 5)
                 wire.settimeout(5)
-                attack = {"request": self._request, "stream": self._stream}.get(maker, self._talk)
+                attack = {"request": self._request, "stream": self._stream, "mqtt": self._mqtt}.get(maker, self._talk)
                 attack(wire, endpoint, maker)
                 self._leave(wire)
             except OSError:
@@ -90,6 +92,15 @@ class Client(threading.Thread):
         wire.sendall(b"".join(frames))
         if self.inputs.often(0.5):
             self._drain(wire, 0.2)
+
+    def _mqtt(self, wire, endpoint, _):
+        is_framed = self.inputs.often(0.7)
+        if is_framed:
+            wire.sendall(upgrade(self.node, endpoint + self._token()))
+        for packet in hostile_packets(self.inputs, self.chance):
+            self._note(endpoint, packet)
+            wire.sendall(masked(0x82, packet) if is_framed else packet)
+        self._drain(wire, 0.2)
 
     def _framed(self, data):
         if self.inputs.often(0.005):

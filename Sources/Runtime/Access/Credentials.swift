@@ -61,7 +61,7 @@ package struct Authentication: Sendable {
     }
 
     /// The principal of clients without credentials. They share one value, so its roles are stored only once.
-    private let anonymous: Principal?
+    let anonymous: Principal?
 
     /// Authenticates a request.
     ///

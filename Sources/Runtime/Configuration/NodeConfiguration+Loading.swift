@@ -72,6 +72,8 @@ extension FrontSettings {
         outboundLowMark = limits.outboundBytes / 4
         headLimit = limits.headBytes
         headFieldLimit = limits.headFields
+        mqtt = configuration.mqtt.settings
+        mqtt.connectLimit = limits.firstMessage
         graphQL.depth = limits.graphQLDepth
         graphQL.complexity = limits.graphQLComplexity
         headTimeout = limits.head

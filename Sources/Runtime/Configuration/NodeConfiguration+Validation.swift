@@ -4,7 +4,7 @@ import Model
 extension NodeConfiguration {
     /// Checks settings that depend on each other.
     func validate(isInsecureAllowed: Bool) throws(ConfigurationError) {
-        if tlsListen != nil {
+        if usesTLS {
             let reason = "tls-listen needs a certificate and its key"
             if tlsCertificateFile == nil {
                 throw .missing(key: SettingKey.tlsCertificateFile.rawValue, because: reason)
@@ -54,7 +54,8 @@ extension NodeConfiguration {
     /// Requires authentication and a cluster key for addresses that other machines can reach.
     private func requireProtection() throws(ConfigurationError) {
         if isOpenToAll {
-            for (key, hostPort) in [(SettingKey.listen, listen), (.tlsListen, tlsListen ?? listen)]
+            let ofMQTT = mqtt.listeners.map { ($0.key, $0.address) }
+            for (key, hostPort) in [(SettingKey.listen, listen), (.tlsListen, tlsListen ?? listen)] + ofMQTT
             where !hostPort.isLoopback {
                 throw .unprotected(
                     key: key.rawValue, address: "\(hostPort)",

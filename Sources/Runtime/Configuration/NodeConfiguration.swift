@@ -20,6 +20,7 @@ package struct NodeConfiguration: Sendable {
     package var tlsClientAuth: SecuritySettings.ClientAuthentication
     /// The minimum TLS version; default 1.2.
     package var tlsMinVersion: SecuritySettings.MinimumVersion
+    package var mqtt: MQTT
     /// The UDP address for gossip between nodes; default 127.0.0.1:7336.
     package var gossip: HostPort
     /// The TCP address for replication between nodes; default 127.0.0.1:8336.
@@ -134,6 +135,7 @@ package struct NodeConfiguration: Sendable {
         tlsMinVersion =
             try reader.value(.tlsMinVersion, expected: "1.2 or 1.3") { SecuritySettings.MinimumVersion(rawValue: $0) }
             ?? .tls12
+        mqtt = try MQTT(reader, listen: listen, tlsListen: tlsListen)
         gossip = try reader.hostPort(.gossip) ?? HostPort(host: "127.0.0.1", port: 7336)
         bus = try reader.hostPort(.bus) ?? HostPort(host: "127.0.0.1", port: 8336)
         advertise = reader.text(.advertise)

@@ -13,6 +13,10 @@ package enum SettingKey: String, CaseIterable, Sendable {
     case tlsClientCAFile = "tls-client-ca-file"
     case tlsClientAuth = "tls-client-auth"
     case tlsMinVersion = "tls-min-version"
+    case mqttListen = "mqtt.listen"
+    case mqttTLSListen = "mqtt.tls-listen"
+    case mqttSessionExpirySeconds = "mqtt.session-expiry-seconds"
+    case mqttKeepAliveSeconds = "mqtt.keep-alive-seconds"
     case gossip
     case bus
     case advertise

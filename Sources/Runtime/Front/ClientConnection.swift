@@ -13,7 +13,7 @@ class ClientConnection: ChannelInboundHandler {
     typealias OutboundOut = ByteBuffer
 
     /// The wire form in which the client receives events.
-    let form: WireForm.Index
+    var form: WireForm.Index
     let loop: FrontLoop
     let dialect: any Dialect
     /// The client's address, if known.
@@ -123,6 +123,7 @@ class ClientConnection: ChannelInboundHandler {
         _ = outbound.takeAll()
         for branch in branchConnections { loop.closed(branch) }
         if let connection {
+            submitDialectRequests(dialect.finalRequests().map { (connection, $0) })
             loop.closed(connection, because: endReason ?? "the client disconnected without a close frame")
         }
     }

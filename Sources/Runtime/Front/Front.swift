@@ -19,7 +19,7 @@ package struct Front: Sendable {
     /// Closed while the node is stopping.
     package let gate: FrontGate
 
-    /// Starts the event loops. Connections are accepted only after ``listen(on:taking:security:)``.
+    /// Starts the event loops. Connections are accepted only after ``listen(on:taking:security:servesHTTP:)``.
     package static func start(
         group: MultiThreadedEventLoopGroup, settings: FrontSettings, shardSettings: ShardSettings,
         access: AccessPolicy, services: any NodeServices, authentication: Authentication, logger: Logger
@@ -52,19 +52,23 @@ package struct Front: Sendable {
         }
         let byLoop = Dictionary(uniqueKeysWithValues: ports.map { (ObjectIdentifier($0.eventLoop), $0) })
         let inUse = InUse(authentication)
+        let logins = LoginService(authentication: inUse, clock: settings.clock)
+        for port in ports { port.run { $0.logins = logins } }
         let gate = FrontGate()
         let drain = OperatorDrain(ports: ports)
         let serving = HTTPServing(
             rest: RESTEndpoint(
                 fronts: byLoop, settings: settings, authentication: inUse, services: services,
-                logins: LoginService(authentication: inUse, clock: settings.clock), gate: gate, drain: drain),
+                logins: logins, gate: gate, drain: drain),
             operations: OperationsEndpoint(fronts: ports, services: services, drain: drain), pages: PagesEndpoint(),
             settings: settings,
             authentication: inUse, gate: gate, logger: logger)
         let identity = services.identity
         let limits = SessionLimits(
             messageBytes: shardSettings.messageBytes, subscriptions: shardSettings.subscriptionsPerConnection)
-        var conversation = ConversationContext(node: identity.name, cluster: identity.cluster, limits: limits) {
+        var conversation = ConversationContext(
+            node: identity.name, cluster: identity.cluster, limits: limits, mqtt: settings.mqtt
+        ) {
             settings.clock().wall
         }
         conversation.graphQL = settings.graphQL
@@ -78,14 +82,17 @@ package struct Front: Sendable {
 
     /// Accepts connections on an address, with or without TLS.
     ///
-    /// - Parameter socket: an existing listening socket for this address, to use instead of a new socket.
+    /// - Parameters:
+    ///   - socket: an existing listening socket for this address, to use instead of a new socket.
+    ///   - servesHTTP: false for a port that is only for MQTT.
     package func listen(
-        on hostPort: HostPort, taking socket: NIOBSDSocket.Handle? = nil, security: NIOSSLContext? = nil
+        on hostPort: HostPort, taking socket: NIOBSDSocket.Handle? = nil, security: NIOSSLContext? = nil,
+        servesHTTP: Bool = true
     ) async throws -> FrontListener {
         if let security { self.security.replace(security) }
         return try await FrontListener.bind(
             hostPort, socket: socket, group: group, fronts: byLoop, shared: shared, settings: settings,
-            security: security == nil ? nil : self.security)
+            security: security == nil ? nil : self.security, servesHTTP: servesHTTP)
     }
 
     /// Replaces the certificate for new connections. Open connections are not affected.

@@ -34,7 +34,7 @@ package struct FrontListener: Sendable {
     static func bind(
         _ hostPort: HostPort, socket: NIOBSDSocket.Handle?, group: any EventLoopGroup,
         fronts: [ObjectIdentifier: FrontPort], shared: FrontShared,
-        settings: FrontSettings, security: InUse<NIOSSLContext?>?
+        settings: FrontSettings, security: InUse<NIOSSLContext?>?, servesHTTP: Bool
     ) async throws -> FrontListener {
         let marks = ChannelOptions.Types.WriteBufferWaterMark(
             low: settings.outboundLowMark, high: settings.outboundHighMark)
@@ -61,7 +61,8 @@ package struct FrontListener: Sendable {
                         if let context = security?.value {
                             try pipeline.addHandler(NIOSSLServerHandler(context: context))
                         }
-                        try pipeline.addHandler(Sniffer(front: front, shared: shared, isSecure: security != nil))
+                        try pipeline.addHandler(
+                            Sniffer(front: front, shared: shared, isSecure: security != nil, servesHTTP: servesHTTP))
                     } catch {
                         loop.removeClosed(channel)
                         throw error

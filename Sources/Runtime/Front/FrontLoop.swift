@@ -15,6 +15,8 @@ package final class FrontLoop {
     let settings: FrontSettings
     let services: any NodeServices
     var authentication: Authentication
+    /// Checks the passwords that clients send on their connections. Set before the first connection is accepted.
+    var logins: LoginService?
     let port: FrontPort
     var counters = FrontCounters()
     var compressor: FrameCompressor
@@ -73,7 +75,7 @@ package final class FrontLoop {
     enum SessionOwner {
         case client(ClientConnection)
         /// A branch of a client's connection.
-        case branch(WebSocketConnection, BranchID)
+        case branch(DuplexConnection, BranchID)
         /// A call from an HTTP endpoint that waits for its replies.
         case httpCall(HTTPCall)
     }
@@ -152,7 +154,7 @@ package final class FrontLoop {
     }
 
     /// Opens a session for a branch, with the same principal as its client.
-    func open(_ branch: BranchID, of client: WebSocketConnection, _ connection: ConnectionID) -> ConnectionID {
+    func open(_ branch: BranchID, of client: DuplexConnection, _ connection: ConnectionID) -> ConnectionID {
         let session = number { _ in .branch(client, branch) }
         shard.open(session, branching: connection)
         return session

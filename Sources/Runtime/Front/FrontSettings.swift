@@ -68,6 +68,8 @@ package struct FrontSettings: Sendable {
     package var drainWindow: Duration = .seconds(5)
     /// The allowed lengths of a drain, in seconds.
     static let drainSeconds = 0...3_600
+    /// The settings for MQTT clients.
+    package var mqtt = MQTTSettings()
     /// Name of the cookie from which a browser's token is read. Default `token`.
     package var cookieName = "token"
     /// Limits of a GraphQL request.

@@ -1,3 +1,4 @@
+import Dialects
 import NIOCore
 import WebSocket
 
@@ -5,6 +6,8 @@ import WebSocket
 ///
 /// WebSocket upgrades and event streams are accepted here, without creating any HTTP handlers. Everything else,
 /// including invalid requests, goes unchanged to an ``HTTPRelay``, which also handles later upgrades.
+///
+/// MQTT is recognized by its first byte, with which no HTTP request can begin.
 final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundOut = ByteBuffer
@@ -12,14 +15,18 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     private let front: FrontPort
     private let shared: FrontShared
     private let isSecure: Bool
+    private let servesHTTP: Bool
     private var received = ByteBuffer()
     private var timer: Scheduled<Void>?
     private var isDecided = false
     /// Whether another handler has taken over the connection.
     private var isReplaced = false
 
-    /// - Parameter isSecure: whether the channel uses TLS.
-    init(front: FrontPort, shared: FrontShared, isSecure: Bool) {
+    /// - Parameters:
+    ///   - isSecure: whether the channel uses TLS.
+    ///   - servesHTTP: false on a port that is only for MQTT.
+    init(front: FrontPort, shared: FrontShared, isSecure: Bool, servesHTTP: Bool) {
+        self.servesHTTP = servesHTTP
         self.front = front
         self.shared = shared
         self.isSecure = isSecure
@@ -56,6 +63,11 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
         let endsLine = bytes.readableBytesView.contains(0x0A)
         received.writeBuffer(&bytes)
         guard !isDecided, let loop = front.confined else { return }
+        if let first = received.readableBytesView.first, !servesHTTP || DialectTable.beginsSocket(first) {
+            isDecided = true
+            let negotiator = UpgradeNegotiator(loop: loop, shared: shared, channel: context.channel, isSecure: isSecure)
+            return replace(context) { try $0.addHandler(negotiator.acceptSocket()) }
+        }
         let limit = loop.settings.headLimit
         guard endsLine || received.readableBytes >= limit else { return }
         do throws(HeadError) {

@@ -135,6 +135,22 @@ struct UpgradeNegotiator {
         }
     }
 
+    /// Creates the connection for a protocol on plain TCP. The same limits apply as for an upgrade.
+    func acceptSocket() -> ClientConnection {
+        var refusal = loop.drainRefusal(isConsole: false)
+        if refusal != nil {
+            loop.counters.refused[.draining] += 1
+        } else if let (reason, _) = shared.admission.admit(forwardedFor: [], on: channel) {
+            loop.counters.refused[reason] += 1
+            refusal = reason.refusal ?? .connectionLimit
+        }
+        let opening = ClientOpening(
+            principal: refusal == nil ? loop.authentication.anonymous : nil, isSecure: isSecure,
+            address: loop.settings.clientAddress(channel.remoteAddress, forwardedFor: []))
+        let dialect = DialectTable.socket(shared.conversation, refusal: refusal)
+        return SocketConnection(dialect: dialect, form: .unframed(dialect.encoding), loop: loop, opening: opening)
+    }
+
     private func principal(_ head: RequestHead) -> Result<Principal, Refusal> {
         let credentials = Credentials(head, cookieName: loop.settings.cookieName)
         return loop.authentication.principal(for: credentials, at: loop.settings.clock().wall)

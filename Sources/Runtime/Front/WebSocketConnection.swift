@@ -5,14 +5,7 @@ import NIOCore
 import WebSocket
 
 /// A client's WebSocket connection.
-///
-/// If a client keeps sending requests without reading the replies, the node stops reading from it once the unread
-/// replies exceed a limit.
-final class WebSocketConnection: ClientConnection {
-    /// The dialect, if it only translates messages. This avoids the overhead of ``DialectStep``s.
-    private let translator: (any TranslatingDialect)?
-    /// The negotiated compression window; nil for no compression.
-    let window: DeflateWindow?
+final class WebSocketConnection: DuplexConnection {
     private var assembler: MessageAssembler
     /// Whether the client must authenticate first. Until then, only short messages are accepted, and only the
     /// authentication message is processed.
@@ -22,40 +15,24 @@ final class WebSocketConnection: ClientConnection {
     /// Input saved for a later turn, because this connection has used up its decompression budget
     /// (``inflatedPerTurn``).
     private var postponed: [UInt8] = []
-    /// Bytes of replies written while the connection was congested.
-    private var unreadReplies = 0
     /// The latest ping received while the connection was congested.
     private var waitingPing: [UInt8]?
     /// Number of pings since the client last sent anything.
     private var unansweredPings = 0
-    /// Whether the shard has paused this client.
-    private var isHeld = false
-    /// The branches of the connection; nil until the first one opens.
-    private var branches: ClientBranches?
-    /// Timer for steps that the dialect has scheduled.
-    private var dueTimer: DueTimer?
-
     /// - Parameter deflate: the compression parameters from the upgrade response.
     init(dialect: any Dialect, loop: FrontLoop, deflate: DeflateAgreement?, opening: ClientOpening) {
-        window = deflate?.window
-        translator = dialect as? any TranslatingDialect
         isUnauthenticated = opening.principal == nil
         let limit = WebSocketConnection.messageLimit(of: dialect, loop)
         assembler = MessageAssembler(
             role: .server, messageLimit: isUnauthenticated ? min(limit, AuthenticationGate.messageLimit) : limit,
             acceptsCompressed: deflate != nil)
         if deflate != nil { loop.counters[.compressing] += 1 }
-        super.init(dialect: dialect, form: .frame(dialect.encoding, window: window), loop: loop, opening: opening)
+        super.init(
+            dialect: dialect, form: .frame(dialect.encoding, window: deflate?.window), loop: loop, opening: opening)
     }
 
     private static func messageLimit(of dialect: any Dialect, _ loop: FrontLoop) -> Int {
         dialect.messageLimit ?? loop.settings.messageLimit + FrontSettings.envelopeLimit
-    }
-
-    override func channelInactive(context: ChannelHandlerContext) {
-        dueTimer?.cancel()
-        super.channelInactive(context: context)
-        branches = nil
     }
 
     // MARK: From the client
@@ -214,168 +191,33 @@ final class WebSocketConnection: ClientConnection {
         (pongs, count) = ([], 0)
     }
 
-    private func submit(_ requests: inout [(connection: ConnectionID, request: Request)]) {
-        guard !requests.isEmpty, stage == .open else { return }
-        loop.submit(requests)
-        requests = []
+    override func setReading(_ isReading: Bool) {
+        // Reading resumes when the postponed input is processed.
+        if !isReading || postponed.isEmpty { super.setReading(isReading) }
     }
-
-    // MARK: Steps of the dialect
-
-    private func perform(_ steps: [DialectStep], _ requests: inout [(connection: ConnectionID, request: Request)]) {
-        for step in steps { perform(step, .text, &requests) }
-    }
-
-    /// Performs a step of the dialect. Consecutive requests are submitted together.
-    private func perform(
-        _ step: DialectStep, _ opcode: Opcode, _ requests: inout [(connection: ConnectionID, request: Request)]
-    ) {
-        guard let connection, stage == .open else { return }
-        switch step {
-        case .request(let request): requests.append((connection, request))
-        case .open(let branch, let form):
-            var open = branches ?? ClientBranches()
-            let session = loop.open(branch, of: self, connection)
-            open.insert(branch, form, as: session)
-            branches = open
-            // A new branch inherits the connection's congestion, so its events are also served from the log.
-            if isCongested { loop.congested(session) }
-        case .requestOn(let branch, let request):
-            guard let session = branches?.connection(of: branch) else { return }
-            requests.append((connection, Self.rateLimitCharge))
-            requests.append((session, request))
-        case .end(let branch):
-            submit(&requests)
-            if let session = branches?.remove(branch) { loop.closed(session) }
-        case .send(let text):
-            submit(&requests)
-            writeReply(frame(opcode, text))
-        case .sendBinary(let bytes):
-            submit(&requests)
-            writeReply(frame(.binary, bytes))
-        case .close(let code, let reason):
-            submit(&requests)
-            close(code: code, reason)
-        case .wake(let delay):
-            dueTimer?.cancel()
-            dueTimer = DueTimer(
-                loop.eventLoop.assumeIsolated().scheduleTask(in: delay.timeAmount) { self.performDueSteps() })
-        }
-    }
-
-    /// A no-op request, submitted with each branch request to charge it to the connection's rate limit.
-    private static let rateLimitCharge = Request(
-        reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
-
-    private func performDueSteps() {
-        dueTimer = nil
-        performUnrequested(dialect.stepsWhenDue())
-    }
-
-    override var branchConnections: [ConnectionID] { branches?.connections ?? [] }
-
-    /// How events for a branch are written; nil if the branch has ended.
-    func form(of branch: BranchID) -> BranchForm? { branches?.form(of: branch) }
 
     // MARK: To the client
 
-    override func notify(_ notice: Notice) {
-        guard let translator else { return performUnrequested(dialect.steps(for: notice, on: nil)) }
-        if let text = translator.encode(notice) { write(frame(.text, text)) }
-    }
-
-    /// Sends a notice for a branch, unless the branch has ended.
-    func notify(_ notice: Notice, on branch: BranchID) {
-        guard let form = form(of: branch) else { return }
-        if case .event(let item) = notice { return write(frame(form.body.opcode, form.text(of: item))) }
-        performUnrequested(dialect.steps(for: notice, on: branch))
-    }
-
-    /// Performs steps that the client did not request. Their output does not count towards `unreadReplyLimit`.
-    private func performUnrequested(_ steps: [DialectStep]) {
-        var requests: [(connection: ConnectionID, request: Request)] = []
-        for step in steps {
-            switch step {
-            case .send(let text): write(frame(.text, text))
-            case .sendBinary(let bytes): write(frame(.binary, bytes))
-            default: perform(step, .text, &requests)
-            }
-        }
-        submit(&requests)
+    override func frame(_ opcode: Opcode, _ message: [UInt8]) -> ByteBuffer {
+        loop.compressor.frame(opcode, message, window: window, counting: &loop.counters)
     }
 
     override func reply(_ reply: Reply, to reference: RequestReference) {
-        releaseOutput()
         if isUnauthenticated, case .authenticated = reply {
             isUnauthenticated = false
             assembler.messageLimit = Self.messageLimit(of: dialect, loop)
         }
-        let opcode: Opcode = dialect.answersInBinary(reference) ? .binary : .text
-        if let translator {
-            for answer in translator.encode(reply, to: reference) { writeReply(frame(opcode, answer)) }
-            if let connection, stage == .open {
-                submitDialectRequests(translator.requestsAfterReply().map { (connection, $0) })
-            }
-        } else {
-            var requests: [(connection: ConnectionID, request: Request)] = []
-            for step in dialect.steps(for: reply, to: reference) { perform(step, opcode, &requests) }
-            submit(&requests)
-        }
-        if dialect.ends(after: reply, to: reference) { close(.normal, "") }
+        super.reply(reply, to: reference)
     }
-
-    /// A frame for this client only.
-    private func frame(_ opcode: Opcode, _ message: [UInt8]) -> ByteBuffer {
-        loop.compressor.frame(opcode, message, window: window, counting: &loop.counters)
-    }
-
-    /// Writes a reply. If the client is congested, the bytes count towards `unreadReplyLimit`.
-    private func writeReply(_ bytes: ByteBuffer, frames: Int = 1) {
-        write(bytes, frames: frames)
-        if isCongested { countUnread(bytes.readableBytes) }
-    }
-
-    /// Counts output for a congested client. Above the limit, the node stops reading from it.
-    private func countUnread(_ bytes: Int) {
-        unreadReplies += bytes
-        if unreadReplies > loop.settings.unreadReplyLimit { setReading(false) }
-    }
-
-    /// Whether the node may read from the client's socket.
-    private var mayRead: Bool { !isHeld && !isMoving && unreadReplies <= loop.settings.unreadReplyLimit }
 
     override func hasRoom() {
-        let wasReading = mayRead
-        unreadReplies = 0
-        if !wasReading, mayRead { setReading(true) }
+        super.hasRoom()
         if let payload = waitingPing {
             var frame: [UInt8] = []
             FrameEncoder.pong(payload, into: &frame)
             writeReply(ByteBuffer(bytes: frame))
         }
         waitingPing = nil
-    }
-
-    override func pauseReading() {
-        isHeld = true
-        if stage == .open { setReading(false) }
-    }
-
-    override func resumeReading() {
-        isHeld = false
-        if stage == .open, mayRead { setReading(true) }
-    }
-
-    private func setReading(_ isReading: Bool) {
-        // Reading resumes when the postponed input is processed.
-        guard !isReading || postponed.isEmpty, let options = context?.channel.syncOptions else { return }
-        do {
-            try options.setOption(.autoRead, value: isReading)
-            if isReading { context?.read() }
-        } catch {
-            // The channel has just closed; `channelInactive` follows.
-            context?.close(promise: nil)
-        }
     }
 
     // MARK: The end
@@ -409,8 +251,6 @@ final class WebSocketConnection: ClientConnection {
         payload.count == 8 ? payload.reduce(0) { $0 << 8 | UInt64($1) } : nil
     }
 
-    override func stopReading() { setReading(false) }
-
     override func close(code: UInt16, _ reason: String) { close(CloseCode(rawValue: code), reason) }
 
     /// Sends a close frame, and waits for the peer's answer for up to `closeTimeout`.
@@ -419,6 +259,7 @@ final class WebSocketConnection: ClientConnection {
         let code = CloseCode(rawValue: dialect.closeCode(for: code.rawValue, reason: reason))
         recordEnd(withCode: code.rawValue, reason)
         releaseOutput()
+        writeLastMessage(code: code.rawValue, reason)
         writeClose(code, reason)
         guard stage == .open else { return }
         stage = .closing

@@ -65,6 +65,18 @@ final class LoginService: Sendable {
         }
     }
 
+    /// Like ``token(name:password:from:)``, for protocols that cannot tell a client when to retry.
+    func result(name: String, password: String, from address: NetworkAddress?) async -> Result<String, Refusal> {
+        do throws(Failure) {
+            return .success(try await token(name: name, password: password, from: address).token)
+        } catch {
+            switch error {
+            case .refused(let refusal): return .failure(refusal)
+            case .tooMany(let reason, _): return .failure(.unavailable("\(reason): try again later"))
+            }
+        }
+    }
+
     /// How long after a login the token can still be renewed: 30 days.
     static let renewalLimit: Duration = .seconds(30 * 86_400)
 

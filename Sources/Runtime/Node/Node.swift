@@ -89,6 +89,7 @@ package enum Node {
         let group = MultiThreadedEventLoopGroup(numberOfThreads: configuration.loops)
         let settings = frontSettings(configuration, logger)
         var listeners: [FrontListener] = []
+        let mqttListeners: [FrontListener]
         let front: Front
         do {
             front = try await Front.start(
@@ -103,6 +104,7 @@ package enum Node {
                 }
                 listeners.append(try await front.listen(on: hostPort, security: try NIOSSLContext(settings)))
             }
+            mqttListeners = try await listenForMQTT(front, configuration, logger)
         } catch {
             await endpoint?.close()
             await engine.stop(timeout: .zero)
@@ -132,10 +134,33 @@ package enum Node {
             case nil: outcome = .stopped
             }
         }
-        let stop = NodeStop(front: front, engine: engine, listeners: listeners, group: group, logger: logger)
+        let stop = NodeStop(
+            front: front, engine: engine, listeners: listeners + mqttListeners, group: group, logger: logger)
         await stop.run(outcome ?? .stopped, window: configuration.drainWindow)
         if case .failed(let reason) = outcome { throw NodeFailure(reason) }
         return outcome ?? .stopped
+    }
+
+    /// Opens the ports that are only for MQTT. A default port may be taken, such as by another node on this machine.
+    private static func listenForMQTT(
+        _ front: Front, _ configuration: NodeConfiguration, _ logger: Logger
+    ) async throws -> [FrontListener] {
+        var listeners: [FrontListener] = []
+        for wanted in configuration.mqtt.listeners {
+            let security = try (wanted.isSecure ? configuration.security : nil).map { try NIOSSLContext($0) }
+            let metadata: Logger.Metadata = ["address": "\(wanted.address)"]
+            do {
+                listeners.append(try await front.listen(on: wanted.address, security: security, servesHTTP: false))
+                logger.info("listening for MQTT", metadata: metadata)
+            } catch  where wanted.isDefault {
+                logger.info(
+                    "the default MQTT port is unavailable: MQTT clients can use the main port", metadata: metadata)
+            } catch {
+                throw NodeFailure(
+                    "\(wanted.address) cannot be used (\(error)): choose another address with \(wanted.key.flag)")
+            }
+        }
+        return listeners
     }
 
     /// An event for the main loop of the node.

@@ -29,7 +29,7 @@ struct Reload: Sendable {
         do {
             configuration = try reread()
             authentication = try Authentication.load(configuration)
-            if started.tlsListen != nil, let settings = configuration.security {
+            if started.usesTLS, let settings = configuration.security {
                 security = try NIOSSLContext(settings)
             }
         } catch {

@@ -45,6 +45,16 @@ struct Serve: AsyncParsableCommand {
     var tlsMinVersion: String?
 
     @Option(
+        help: ArgumentHelp("The address for MQTT, or off. (default: port 1883, if it is free)", valueName: "host:port"))
+    var mqttListen: String?
+
+    @Option(
+        help: ArgumentHelp(
+            "The address for MQTT with TLS, or off. (default: port 8883, if --tls-listen is set)",
+            valueName: "host:port"))
+    var mqttTlsListen: String?
+
+    @Option(
         help: ArgumentHelp(
             "The UDP address for gossip between nodes. (default: 127.0.0.1:7336)", valueName: "host:port"))
     var gossip: String?
@@ -111,6 +121,7 @@ struct Serve: AsyncParsableCommand {
             (.nodeName, nodeName), (.data, data), (.listen, listen), (.tlsListen, tlsListen),
             (.tlsCertificateFile, tlsCertificateFile), (.tlsKeyFile, tlsKeyFile), (.tlsClientCAFile, tlsClientCaFile),
             (.tlsClientAuth, tlsClientAuth), (.tlsMinVersion, tlsMinVersion), (.gossip, gossip), (.bus, bus),
+            (.mqttListen, mqttListen), (.mqttTLSListen, mqttTlsListen),
             (.advertise, advertise), (.cluster, cluster), (.authSecretFile, authSecretFile), (.usersFile, usersFile),
             (.anonymous, anonymous), (.logLevel, logLevel), (.logFormat, logFormat),
             (.insecureBind, insecureBind ? "true" : nil), (.testEndpoints, testEndpoints ? "true" : nil),

@@ -7,7 +7,7 @@ import NIOCore
 ///
 /// Until then, the frames of each list are in one of the ``SharedBatches``.
 extension FrontLoop {
-    /// Adds a message to a list's shared batch, once for each `.frame` wire form in use. Connections that are excluded
+    /// Adds a message to a list's shared batch, once for each batched wire form in use. Connections that are excluded
     /// from the batch get the frame through their own queues.
     func writeFrames(_ item: Sequenced, to members: Hub.List, of list: ListID) {
         let batch = batches[list] ?? openBatch(for: members, of: list)
@@ -25,7 +25,7 @@ extension FrontLoop {
     private func openBatch(for members: Hub.List, of list: ListID) -> SharedBatch {
         let batch = batches.open(list)
         for form in members.formsInUse {
-            guard case .frame = forms[Int(form)] else { continue }
+            guard forms[Int(form)].isBatched else { continue }
             for (connection, itsForm) in zip(members.connections, members.forms) where itsForm == form {
                 excludeFromBatch(connection)
                 batches[awaitedBy: connection] = list

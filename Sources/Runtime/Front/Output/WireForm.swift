@@ -14,6 +14,8 @@ import WebSocket
 package enum WireForm: Equatable, Sendable {
     /// A WebSocket frame, compressed if `window` is set. All subscribers with the same form get the same bytes.
     case frame(EventEncoding, window: DeflateWindow?)
+    /// The encoded message alone, for plain TCP. All subscribers with the same form get the same bytes.
+    case unframed(EventEncoding)
     /// A part of an HTTP response. All subscribers with the same form get the same text, followed by a per-subscriber
     /// ending (``StreamDialect/ending(of:)``).
     case stream(EventEncoding)
@@ -24,13 +26,31 @@ package enum WireForm: Equatable, Sendable {
     /// The loop's index for a form.
     package typealias Index = UInt8
 
+    /// Whether all subscribers with this form get the same bytes, so that they can share a batch.
+    var isBatched: Bool {
+        switch self {
+        case .frame, .unframed: true
+        case .stream, .branch: false
+        }
+    }
+
+    /// The same form with another encoding.
+    func with(_ encoding: EventEncoding) -> WireForm {
+        switch self {
+        case .frame(_, let window): .frame(encoding, window: window)
+        case .unframed: .unframed(encoding)
+        case .stream: .stream(encoding)
+        case .branch: .branch
+        }
+    }
+
     /// A hash of the form, used to choose a cell of the ``FrameExchange``. It is the same on all loops, but not unique.
     var number: UInt16 {
         switch self {
         case .frame(let encoding, window: nil): UInt16(encoding.id) << 2
         case .frame(let encoding, window: .standard): UInt16(encoding.id) << 2 | 1
         case .frame(let encoding, window: .narrow): UInt16(encoding.id) << 2 | 2
-        case .stream(let encoding): UInt16(encoding.id) << 2 | 3
+        case .stream(let encoding), .unframed(let encoding): UInt16(encoding.id) << 2 | 3
         case .branch: 0
         }
     }
@@ -44,7 +64,7 @@ extension FrontLoop {
         var hasFrames = false
         for form in members.formsInUse {
             switch forms[Int(form)] {
-            case .frame: hasFrames = true
+            case .frame, .unframed: hasFrames = true
             case .stream(let encoding): writeToStreams(item, encoding, form, of: members)
             case .branch: writeToBranches(item, form, of: members)
             }
@@ -54,6 +74,7 @@ extension FrontLoop {
 
     /// Returns the frame that all subscribers with this form share; nil if their bytes differ.
     func frame(of item: Sequenced, in form: WireForm.Index) -> ByteBuffer? {
+        if case .unframed(let encoding) = forms[Int(form)] { return bytes(of: item, encoding) }
         guard case .frame(let encoding, let window) = forms[Int(form)] else { return nil }
         return exchange.bytes(of: item.sequence, in: forms[Int(form)]) {
             counters[.encodings] += 1
@@ -61,13 +82,18 @@ extension FrontLoop {
         }
     }
 
-    private func writeToStreams(
-        _ item: Sequenced, _ encoding: EventEncoding, _ form: WireForm.Index, of members: Hub.List
-    ) {
-        let text = exchange.bytes(of: item.sequence, in: .stream(encoding)) {
+    /// Returns the encoded message without a frame.
+    private func bytes(of item: Sequenced, _ encoding: EventEncoding) -> ByteBuffer {
+        exchange.bytes(of: item.sequence, in: .unframed(encoding)) {
             counters[.encodings] += 1
             return ByteBuffer(bytes: encoding.encode(item))
         }
+    }
+
+    private func writeToStreams(
+        _ item: Sequenced, _ encoding: EventEncoding, _ form: WireForm.Index, of members: Hub.List
+    ) {
+        let text = bytes(of: item, encoding)
         for (index, connection) in members.connections.enumerated() where members.forms[index] == form {
             if let stream = client(connection) as? StreamConnection { stream.write(item, sharing: text) }
         }

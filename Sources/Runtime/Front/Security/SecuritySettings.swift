@@ -72,7 +72,7 @@ extension NIOSSLContext {
             case .tls12: .tlsv12
             case .tls13: .tlsv13
             }
-        configuration.applicationProtocols = ["http/1.1"]
+        configuration.applicationProtocols = ["http/1.1", "mqtt"]
         if let path = settings.clientAuthorityFile, settings.clientAuthentication != .none {
             configuration.trustRoots = .certificates(try Self.certificates(path, .authorityUnusable(path: path)))
             // Do not check the name in a client's certificate. It is enough that the authority has signed it.

@@ -1,0 +1,204 @@
+import Broker
+import Model
+
+/// MQTT 3.1, 3.1.1 and 5.0, over TCP or in binary WebSocket messages.
+///
+/// This type begins and ends the connection, and decides when the next packet is read. ``MQTTSession`` does the rest.
+package final class MQTTConversation: Dialect {
+    static let subprotocols = ["mqtt", "mqttv3.1"]
+    /// The node stops reading while more than this many bytes wait behind an unanswered packet.
+    private static let pauseThreshold = 16_384
+    /// The limit on waiting input, in packets of the maximum size. Only input that was read before the pause can exceed
+    /// it, such as compressed messages. The connection then ends.
+    private static let backlogPackets = 8
+
+    private let context: ConversationContext
+    private var stage: Stage
+    private var decoder = MQTTDecoder(packetLimit: AuthenticationGate.messageLimit)
+    private var encoder = MQTTEncoder(.v311)
+    private var session: MQTTSession?
+    private var keepAlive: MQTTKeepAlive?
+    private var connectionName = ""
+    private var isReading = true
+
+    private enum Stage {
+        /// With a refusal, the node reads CONNECT only to answer in the client's version.
+        case awaitingConnect(refusal: Refusal?)
+        case connecting(MQTTHandshake)
+        case connected
+        case ended(lastPacket: [UInt8]?)
+    }
+
+    /// - Parameter refusal: why the node does not admit the connection; nil if it does.
+    package init(_ context: ConversationContext, refusal: Refusal? = nil) {
+        self.context = context
+        stage = .awaitingConnect(refusal: refusal)
+    }
+
+    package var encoding: EventEncoding { .mqtt(encoder.version) }
+
+    /// No text message is allowed. The decoder makes sure that CONNECT comes first.
+    package var authenticationGate: AuthenticationGate? { AuthenticationGate(key: "", allowed: []) }
+
+    package func steps(for text: [UInt8]) -> [DialectStep] {
+        [.close(code: 1003, reason: "MQTT needs binary messages")]
+    }
+
+    package func steps(forBinary bytes: [UInt8]) -> [DialectStep]? {
+        runTurn { turn throws(MQTTFailure) in
+            guard decoder.backlog + bytes.count <= decoder.packetLimit * Self.backlogPackets else {
+                throw MQTTFailure(.quotaExceeded, "too many packets are unanswered: wait for answers first")
+            }
+            keepAlive?.reset()
+            decoder.append(bytes)
+        }
+    }
+
+    package func steps(for reply: Reply, to reference: RequestReference) -> [DialectStep] {
+        guard let purpose = MQTTTurn.Purpose(rawValue: reference.method) else { return [] }
+        return runTurn { turn throws(MQTTFailure) in
+            switch (stage, reply) {
+            case (.connecting, .refused(let refusal)): throw MQTTFailure(refusal)
+            case (.connecting(let handshake), .authenticated):
+                decoder.packetLimit = context.mqttPacketLimit
+                try handshake.openConsumer(&turn)
+            case (.connecting(let handshake), .consumer(.opened(let consumer))): try accept(handshake, consumer, &turn)
+            default: try session?.receive(reply, for: purpose, number: reference.batch, &turn)
+            }
+        }
+    }
+
+    package func steps(for notice: Notice, on branch: BranchID?) -> [DialectStep] {
+        runTurn { turn throws(MQTTFailure) in
+            switch notice {
+            case .opened(let name, _, let authenticateWithin):
+                connectionName = name
+                if authenticateWithin == nil { decoder.packetLimit = context.mqttPacketLimit }
+                turn.perform(.wake(after: context.node.mqtt.connectLimit))
+            case .draining(_, let nodes) where session != nil:
+                session?.close(keepsWill: true, &turn)
+                stage = .ended(lastPacket: encoder.redirection(to: nodes))
+            case .consumer(.takenOver): throw MQTTFailure(.sessionTakenOver, "another connection uses this client id")
+            default: try session?.receive(notice, &turn)
+            }
+        }
+    }
+
+    package func stepsWhenDue() -> [DialectStep] {
+        runTurn { turn throws(MQTTFailure) in
+            guard case .connected = stage else {
+                throw MQTTFailure(
+                    .serverUnavailable, "not connected within \(context.node.mqtt.connectLimit.components.seconds) s")
+            }
+            if !isReading { keepAlive?.reset() }
+            try keepAlive?.advance(&turn)
+        }
+    }
+
+    package func lastMessage(beforeClosingWith code: UInt16, reason sentence: String) -> [UInt8]? {
+        defer { stage = .ended(lastPacket: nil) }
+        if case .ended(let packet) = stage { return packet.flatMap { $0.count <= encoder.packetLimit ? $0 : nil } }
+        var reason: MQTTReason = code == 1008 ? .administrativeAction : .unspecified
+        if session == nil { reason = .serverUnavailable }
+        if sentence.hasPrefix(Refusal.authenticationExpired.code) { reason = .notAuthorized }
+        if sentence.hasPrefix(Refusal.rateLimited.code) { reason = .rateTooHigh }
+        return packet(for: MQTTFailure(reason, sentence))
+    }
+
+    /// Many clients send their last packets and close the socket without waiting for answers.
+    package func finalRequests() -> [Request] {
+        var turn = MQTTTurn(encoder)
+        do throws(MQTTFailure) {
+            if case .connecting(let handshake) = stage, handshake.isOpening {
+                // Publishing does not need the consumer.
+                let unopened = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
+                try accept(handshake, unopened, &turn)
+            }
+            while case .connected = stage, let packet = try decoder.next() { try receive(packet, &turn) }
+        } catch {
+            // The client is gone, so the error only ends the input.
+        }
+        if case .connected = stage { session?.close(keepsWill: true, &turn) }
+        stage = .ended(lastPacket: nil)
+        return turn.requests
+    }
+
+    /// Handles one input, and then the packets that need not wait any longer.
+    private func runTurn(_ body: (inout MQTTTurn) throws(MQTTFailure) -> Void) -> [DialectStep] {
+        if case .ended = stage { return [] }
+        var turn = MQTTTurn(encoder)
+        do throws(MQTTFailure) {
+            try body(&turn)
+            while decoder.backlog > 0, acceptsPackets, let packet = try decoder.next() {
+                try receive(packet, &turn)
+                if case .disconnect = packet { return turn.steps + [.close(code: 1000, reason: "DISCONNECT")] }
+            }
+        } catch {
+            session?.close(keepsWill: true, &turn)
+            stage = .ended(lastPacket: packet(for: error))
+            let isViolation = [nil, .malformedPacket, .protocolError].contains(error.reason)
+            return turn.steps + [.close(code: isViolation ? 1002 : 1008, reason: error.sentence)]
+        }
+        if case .connected = stage { session?.saveIfNeeded(&turn) }
+        if isReading != (decoder.backlog <= Self.pauseThreshold || acceptsPackets) {
+            isReading.toggle()
+            turn.perform(.setReading(isReading))
+        }
+        return turn.steps
+    }
+
+    private var acceptsPackets: Bool {
+        switch stage {
+        case .awaitingConnect: true
+        case .connected: session?.isBusy == false
+        case .connecting, .ended: false
+        }
+    }
+
+    private func receive(_ packet: MQTTPacket, _ turn: inout MQTTTurn) throws(MQTTFailure) {
+        switch packet {
+        case .connect(let connect):
+            encoder = MQTTEncoder(decoder.version ?? encoder.version, connect.properties)
+            if case .awaitingConnect(let refusal?) = stage { throw MQTTFailure(refusal) }
+            let handshake = try MQTTHandshake(
+                connect, encoder.version, connectionName: connectionName, context.node.mqtt)
+            stage = .connecting(handshake)
+            turn.perform(.updateEncoding)
+            try handshake.authenticate(&turn)
+        case .disconnect(let keepsWill, let seconds):
+            guard seconds ?? 0 == 0 || session?.isLasting == true else {
+                throw .violation("DISCONNECT can set a session expiry only if CONNECT did")
+            }
+            let expiry = seconds.map { min(.seconds($0), context.node.mqtt.sessionExpiry) }
+            session?.close(expiry: expiry, keepsWill: keepsWill, &turn)
+            stage = .ended(lastPacket: nil)
+        default: try session?.receive(packet, &turn)
+        }
+    }
+
+    private func accept(
+        _ handshake: MQTTHandshake, _ consumer: OpenedConsumer, _ turn: inout MQTTTurn
+    ) throws(MQTTFailure) {
+        session = try MQTTSession(handshake, consumer, context, &turn)
+        guard turn.send(encoder.acceptance(isSessionPresent: consumer.isResumed, handshake.grantedProperties(context)))
+        else { throw .silent("the client's Maximum Packet Size is too small for CONNACK") }
+        stage = .connected
+        // Some clients ignore Server Keep Alive, so the node enforces only what the client itself has promised.
+        keepAlive = MQTTKeepAlive(seconds: handshake.connect.keepAlive)
+        if let keepAlive { turn.perform(.wake(after: keepAlive.tick)) }
+    }
+
+    /// The CONNACK or DISCONNECT that reports a failure; nil if the client gets none.
+    private func packet(for failure: MQTTFailure) -> [UInt8]? {
+        guard let reason = failure.reason, let version = decoder.version else { return nil }
+        let sentence = encoder.wantsReasons == true ? failure.sentence : nil
+        switch stage {
+        case .awaitingConnect: return MQTTEncoder(version).rejection(reason, sentence: sentence)
+        case .connecting: return encoder.rejection(reason, sentence: failure.sentence)
+        // DISCONNECT does not have all the reason codes of CONNACK.
+        case _ where reason == .serverUnavailable: return encoder.disconnect(.serverBusy, sentence: failure.sentence)
+        case _ where reason == .badCredentials: return encoder.disconnect(.notAuthorized, sentence: failure.sentence)
+        case .connected, .ended: return encoder.disconnect(reason, sentence: sentence)
+        }
+    }
+}

@@ -1,0 +1,82 @@
+import Broker
+import Model
+
+/// Sends a consumer's deliveries to the client, and passes the client's acknowledgements back.
+struct MQTTDeliveries {
+    /// The maximum number of topic aliases that the node assigns to a client. Further topics keep their names.
+    private static let aliasLimit: UInt32 = 64
+
+    private let aliasCount: Int
+    private var aliases: [TopicName: Int] = [:]
+    /// The packet that the client must send next for each delivery. The consumer's window limits their number.
+    private var expected: [UInt16: MQTTPacket.Kind] = [:]
+
+    /// - Parameter aliasMaximum: the client's Topic Alias Maximum.
+    init(aliasMaximum: UInt32) { aliasCount = Int(min(aliasMaximum, Self.aliasLimit)) }
+
+    /// Sends a delivery. A message that the client cannot receive counts as delivered [MQTT-3.1.2-25].
+    mutating func deliver(_ delivery: ConsumerDelivery, at now: WallTime, _ turn: inout MQTTTurn) {
+        let isSent = send(delivery, at: now, &turn)
+        guard delivery.guarantee > .unacknowledged else { return }
+        guard isSent else { return turn.request(.consumer(.acknowledge(delivery.number))) }
+        expected[delivery.number] = delivery.guarantee == .atLeastOnce ? .puback : .pubrec
+    }
+
+    /// Handles PUBACK, PUBREC or PUBCOMP.
+    mutating func acknowledged(
+        _ kind: MQTTPacket.Kind, id: UInt16, isFailure: Bool, _ turn: inout MQTTTurn
+    ) throws(MQTTFailure) {
+        switch (kind, expected[id]) {
+        case (.pubrec, .pubcomp): turn.send(.pubrel, id: id)
+        case (_, let wanted?) where wanted != kind:
+            throw .violation("packet \(id) needs \(wanted.name), not \(kind.name)")
+        case (.pubrec, _) where !isFailure:
+            turn.request(.consumer(.confirmReceipt(id)), for: .receipt, number: UInt32(id))
+        case (_, nil): break
+        default:
+            expected[id] = nil
+            turn.request(.consumer(.acknowledge(id)))
+        }
+    }
+
+    /// Called when the cluster will never send this message again.
+    mutating func release(_ id: UInt16, _ turn: inout MQTTTurn) {
+        expected[id] = .pubcomp
+        turn.send(.pubrel, id: id)
+    }
+
+    /// Called when the consumer refuses a PUBREC. If the id is unknown, PUBREL lets the client forget it too.
+    func receiptRefused(_ id: UInt16, _ refusal: Refusal, _ turn: inout MQTTTurn) throws(MQTTFailure) {
+        guard !MQTTReason(refusal).isTemporary else { throw MQTTFailure(refusal) }
+        if expected[id] == nil { turn.send(.pubrel, id: id) }
+    }
+
+    private mutating func send(_ delivery: ConsumerDelivery, at now: WallTime, _ turn: inout MQTTTurn) -> Bool {
+        let isFromStore = !delivery.tag.isEmpty
+        guard let message = isFromStore ? RetainedMessage(row: delivery.item)?.message : delivery.item.record.message,
+            var packet = MQTTPacket.Publish(message, turn.encoder.version, at: now)
+        else { return false }
+        (packet.qos, packet.id) = (MQTTQoS(delivery.guarantee), delivery.number)
+        packet.isDuplicate = delivery.isRedelivery && packet.qos > .atMostOnce
+        packet.isRetained = isFromStore
+        for stored in isFromStore ? [delivery.tag] : delivery.subscriptions.map(\.options) {
+            let options = MQTTSubscription.Options(stored: stored)
+            if let identifier = options.identifier { packet.properties.append(.subscriptionID, number: identifier) }
+            if options.isRetainAsPublished, message.headers.contains(RetainedMessage.marker) {
+                packet.isRetained = true
+            }
+        }
+        let known = aliases[message.topic]
+        if known != nil || aliases.count < aliasCount {
+            let alias = known ?? aliases.count + 1
+            var aliased = packet
+            aliased.properties.append(.topicAlias, number: alias)
+            if known != nil { aliased.topic = "" }
+            if turn.send(turn.encoder.publish(aliased)) {
+                aliases[message.topic] = alias
+                return true
+            }
+        }
+        return turn.send(turn.encoder.publish(packet))
+    }
+}

@@ -1,0 +1,71 @@
+import Model
+
+/// The QoS 2 messages that a client has sent and not released yet (§4.3.3).
+///
+/// A lasting session replicates this state before it publishes a message. If the client sends the message again, to any
+/// node, it gets the same message id, and the core discards the repeat.
+struct MQTTExchanges {
+    /// The maximum number of exchanges of a lasting session. Their encoding then fits into a consumer's state.
+    static let storedLimit = 4_096
+    private static let formatVersion: UInt8 = 1
+
+    /// Makes the message ids unique in the cluster.
+    private let prefix: String
+    private var lastSerial: UInt64 = 0
+    private var open: [UInt16: (serial: UInt64, stage: Stage)] = [:]
+
+    private enum Stage {
+        case publishing
+        /// An earlier connection began to publish the message. It is unknown whether that succeeded.
+        case interrupted
+        case published
+    }
+
+    init(prefix: String) { self.prefix = prefix }
+
+    init(stored: [UInt8]) throws(FormatError) {
+        var reader = ByteReader(stored)
+        let version = try reader.u8()
+        guard version == Self.formatVersion else { throw .unknownVersion(found: version, known: Self.formatVersion) }
+        prefix = try reader.string()
+        lastSerial = try reader.ordinal()
+        for _ in 0..<(try reader.count(upTo: Self.storedLimit)) {
+            let (id, serial, flag) = (try reader.u16(), try reader.ordinal(), try reader.u8())
+            open[id] = (serial, flag == 1 ? .published : .interrupted)
+        }
+        try reader.requireEnd()
+    }
+
+    var stored: [UInt8] {
+        var writer = ByteWriter()
+        writer.u8(Self.formatVersion)
+        writer.string(prefix)
+        writer.varint(lastSerial)
+        writer.varint(UInt64(open.count))
+        for (id, exchange) in open {
+            writer.u16(id)
+            writer.varint(exchange.serial)
+            writer.u8(exchange.stage == .published ? 1 : 0)
+        }
+        return writer.bytes
+    }
+
+    /// Registers a PUBLISH. Returns the id under which to publish the message; nil if it is a known repeat.
+    mutating func begin(_ id: UInt16, limit: Int) throws(MQTTFailure) -> String? {
+        let known = open[id]
+        if let known, known.stage != .interrupted { return nil }
+        if known == nil {
+            guard open.count < limit else {
+                throw MQTTFailure(.receiveMaximumExceeded, "at most \(limit) messages with QoS 2 may await PUBREL")
+            }
+            lastSerial += 1
+        }
+        let serial = known?.serial ?? lastSerial
+        open[id] = (serial, .publishing)
+        return "\(prefix).\(serial)"
+    }
+
+    mutating func markPublished(_ id: UInt16) { open[id]?.stage = .published }
+
+    mutating func release(_ id: UInt16) { open[id] = nil }
+}

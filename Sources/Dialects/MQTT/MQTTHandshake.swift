@@ -1,0 +1,122 @@
+import Broker
+import Model
+
+/// The settings for MQTT clients.
+package struct MQTTSettings: Sendable {
+    /// The longest time that a session is kept without a connection; default 7 days.
+    package var sessionExpiry: Duration = .seconds(7 * 86_400)
+    /// MQTT 5 clients with a longer keep-alive are asked to use this one; default 60 s.
+    package var keepAlive: Duration = .seconds(60)
+    /// How long a client may take from connecting to its CONNACK; default 10 s.
+    package var connectLimit: Duration = .seconds(10)
+
+    package init() {}
+}
+
+extension ConversationContext {
+    /// The size limit of a client's packet in bytes: a message, and room for the longest topic name.
+    var mqttPacketLimit: Int { (node.limits?.messageBytes ?? ShardSettings().messageBytes) + 65_536 }
+}
+
+/// A CONNECT that is not answered yet. The client authenticates first, and then opens the consumer for its client id.
+final class MQTTHandshake {
+    /// The maximum length of a client id in bytes.
+    private static let clientIDLimit = 1_000
+    /// The number of unacknowledged messages for a client that states no Receive Maximum.
+    private static let defaultWindow = 256
+
+    let connect: MQTTPacket.Connect
+    /// The core's name for the connection. It is unique in the cluster.
+    let connectionName: String
+    /// How long the session is kept without a connection.
+    let expiry: Duration
+    /// Whether the credentials have been checked, and only the consumer is missing.
+    private(set) var isOpening = false
+
+    init(
+        _ connect: MQTTPacket.Connect, _ version: MQTTVersion, connectionName: String, _ settings: MQTTSettings
+    ) throws(MQTTFailure) {
+        guard connect.properties[.authenticationMethod] == nil else {
+            throw MQTTFailure(.badAuthenticationMethod, "there are no authentication methods: send a password or token")
+        }
+        guard connect.properties[.authenticationData] == nil else {
+            throw .violation("authentication data needs an authentication method")
+        }
+        let mayBeEmpty = version == .v5 || (version == .v311 && connect.isCleanStart)
+        guard ((mayBeEmpty ? 0 : 1)...Self.clientIDLimit).contains(connect.clientID.utf8.count) else {
+            throw MQTTFailure(.invalidClientID, "the client id must have 1 to \(Self.clientIDLimit) bytes")
+        }
+        self.connect = connect
+        self.connectionName = connectionName
+        let seconds = connect.properties.number(.sessionExpiry) ?? (version == .v5 || connect.isCleanStart ? 0 : .max)
+        expiry = min(.seconds(seconds), settings.sessionExpiry)
+    }
+
+    private var clientID: String { connect.clientID.isEmpty ? connectionName : connect.clientID }
+
+    /// Checks the password, which may be a token. Without one, the connection keeps the principal that it has.
+    func authenticate(_ turn: inout MQTTTurn) throws(MQTTFailure) {
+        guard let bytes = connect.password, !bytes.isEmpty else { return try openConsumer(&turn) }
+        let password = String(decoding: bytes, as: UTF8.self)
+        // A JSON Web Token has three parts, and begins with an encoded brace.
+        if password.hasPrefix("ey"), bytes.count(where: { $0 == UInt8(ascii: ".") }) == 2 {
+            turn.request(.authenticate(token: password), for: .connect)
+        } else {
+            turn.perform(.logIn(user: connect.user ?? "", password: password, MQTTTurn.Purpose.connect.reference()))
+        }
+    }
+
+    func openConsumer(_ turn: inout MQTTTurn) throws(MQTTFailure) {
+        var options = ConsumerOptions(
+            name: "mqtt:" + clientID, resumes: !connect.isCleanStart, expiry: expiry,
+            window: connect.properties.number(.receiveMaximum).map { Int($0) } ?? Self.defaultWindow)
+        options.guaranteeHeader = MQTTHeader.qos
+        if let will = connect.will {
+            let delay = Duration.seconds(will.properties.number(.willDelay) ?? 0)
+            do { options.will = LastWill(try Command.Publish(will), delay: min(delay, expiry)) } catch {
+                throw MQTTFailure(error)
+            }
+        }
+        isOpening = true
+        turn.request(.consumer(.open(options)), for: .connect)
+    }
+
+    /// The properties of the CONNACK that accepts the client.
+    func grantedProperties(_ context: ConversationContext) -> MQTTProperties {
+        var properties = MQTTProperties()
+        properties.append(.topicAliasMaximum, number: MQTTPublisher.aliasMaximum)
+        properties.append(.maximumPacketSize, number: context.mqttPacketLimit)
+        properties.append(.receiveMaximum, number: MQTTPublisher.receiveMaximum)
+        if connect.clientID.isEmpty { properties.append(.assignedClientID, text: clientID) }
+        if expiry < .seconds(connect.properties.number(.sessionExpiry) ?? 0) {
+            properties.append(.sessionExpiry, number: expiry.components.seconds)
+        }
+        if context.node.mqtt.keepAlive < .seconds(connect.keepAlive) {
+            properties.append(.serverKeepAlive, number: context.node.mqtt.keepAlive.components.seconds)
+        }
+        return properties
+    }
+}
+
+/// Detects a client that is silent for one and a half times its keep-alive [MQTT-3.1.2-22]. It counts timer ticks, so
+/// that a packet costs no clock reading.
+struct MQTTKeepAlive {
+    /// A quarter of the keep-alive.
+    let tick: Duration
+    private var silentTicks = 0
+
+    /// Returns nil for 0, which disables the keep-alive.
+    init?(seconds: UInt16) {
+        guard seconds > 0 else { return nil }
+        tick = .seconds(seconds) / 4
+    }
+
+    mutating func reset() { silentTicks = 0 }
+
+    mutating func advance(_ turn: inout MQTTTurn) throws(MQTTFailure) {
+        // The first tick may follow a packet at once, so six quarters have passed only at the seventh.
+        silentTicks += 1
+        guard silentTicks <= 6 else { throw MQTTFailure(.keepAliveTimeout, "no packet within 1.5 keep-alives") }
+        turn.perform(.wake(after: tick))
+    }
+}

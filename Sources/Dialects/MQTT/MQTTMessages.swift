@@ -1,0 +1,127 @@
+import Broker
+import Model
+
+/// The reserved headers in which a message keeps its MQTT fields.
+enum MQTTHeader {
+    /// One byte. A message from another protocol has none, and gets the QoS of the subscription.
+    static let qos = ":mqtt-qos"
+    /// The ``MQTTProperty/forwarded`` properties, encoded as in a packet.
+    static let properties = ":mqtt-properties"
+    /// The prefix for a user property whose own name would be reserved.
+    static let userPrefix = ":mqtt-user"
+    /// The full name of a topic whose name was shortened.
+    static let name = ":name"
+}
+
+extension Command.Publish {
+    /// Translates a client's message or will.
+    init(_ packet: MQTTPacket.Publish) throws(Refusal) {
+        let name: TopicName
+        do { name = try TopicName(escaping: packet.topic) } catch { throw .invalidMessage(error.description) }
+        guard !name.isSystem else { throw .permissionDenied(action: AccessAction.write.rawValue, topic: name.text) }
+        self.init(
+            topic: name, payload: packet.payload, acknowledgement: packet.qos == .atMostOnce ? .none : .replicated,
+            timeToLive: packet.properties.number(.messageExpiry).map { .seconds(max(1, $0)) })
+        contentType = ContentType(detecting: payload)
+        createsTopic = TopicDefaults()
+        acceptsMemoryTopic = true
+        headers = [MessageHeader(name: MQTTHeader.qos, value: [packet.qos.rawValue])]
+        if packet.isRetained { headers.append(RetainedMessage.marker) }
+        if name.isShortened { headers.append(MessageHeader(name: MQTTHeader.name, value: Array(packet.topic.utf8))) }
+        var forwarded = MQTTProperties()
+        for entry in packet.properties.entries {
+            if case .pair(let key, let value) = entry.value {
+                let prefix = key.utf8.first == UInt8(ascii: ":") ? MQTTHeader.userPrefix : ""
+                headers.append(MessageHeader(name: prefix + key, value: Array(value.utf8)))
+            } else if MQTTProperty.forwarded.contains(entry.property) {
+                forwarded.append(entry.property, entry.value)
+            }
+        }
+        guard !forwarded.entries.isEmpty else { return }
+        var writer = ByteWriter()
+        forwarded.write(to: &writer)
+        headers.append(MessageHeader(name: MQTTHeader.properties, value: writer.bytes))
+    }
+}
+
+extension MQTTPacket.Publish {
+    /// Translates a message for a subscriber, at QoS 0. Returns nil if MQTT cannot express the topic's name.
+    init?(_ message: Message, _ version: MQTTVersion, at now: WallTime) {
+        let original = message.header(MQTTHeader.name) ?? Array(message.topic.unescaped.utf8)
+        // Other protocols allow names that MQTT does not. These keep their escaped form.
+        let name = String(mqtt: original).flatMap { $0.hasMQTTWildcard ? nil : $0 }
+        guard let name = name ?? String(mqtt: message.topic.text.utf8) else { return nil }
+        self.init(topic: name, payload: message.payload)
+        guard version == .v5 else { return }
+        if let stored = message.header(MQTTHeader.properties) {
+            var reader = MQTTFieldReader(stored[...])
+            do { properties = try MQTTProperties(from: &reader, allowing: MQTTProperty.forwarded) } catch {
+                // A newer node may have written properties that this node does not know. Deliver the rest.
+            }
+        }
+        if let expiry = message.expiry {
+            let milliseconds = max(expiry, now).milliseconds &- now.milliseconds
+            properties.append(.messageExpiry, number: (max(1, milliseconds) - 1) / 1_000 + 1)
+        }
+        for header in message.headers {
+            let prefix = header.isReserved ? MQTTHeader.userPrefix.utf8 : "".utf8
+            guard header.name.utf8.starts(with: prefix),
+                let key = String(mqtt: header.name.utf8.dropFirst(prefix.count)), let value = String(mqtt: header.value)
+            else { continue }
+            properties.append(.user, .pair(key, value))
+        }
+    }
+}
+
+extension EventEncoding {
+    /// PUBLISH at QoS 0, as all plain subscriptions of one version receive it.
+    static func mqtt(_ version: MQTTVersion) -> EventEncoding {
+        EventEncoding(id: version == .v5 ? 41 : 40, isBinary: true) { item in
+            let packet = item.record.message.flatMap { MQTTPacket.Publish($0, version, at: item.record.time.wall) }
+            return packet.map(MQTTEncoder(version).publish) ?? []
+        }
+    }
+}
+
+extension MQTTQoS {
+    init(_ guarantee: DeliveryGuarantee) {
+        switch guarantee {
+        case .unacknowledged: self = .atMostOnce
+        case .atLeastOnce: self = .atLeastOnce
+        case .exactlyOnce: self = .exactlyOnce
+        }
+    }
+
+    var guarantee: DeliveryGuarantee {
+        switch self {
+        case .atMostOnce: .unacknowledged
+        case .atLeastOnce: .atLeastOnce
+        case .exactlyOnce: .exactlyOnce
+        }
+    }
+}
+
+extension MQTTReason {
+    init(_ refusal: Refusal) {
+        switch refusal {
+        case .authenticationFailed, .authenticationExpired: self = .badCredentials
+        // A topic is unknown only to a client that may not create it.
+        case .authenticationRequired, .permissionDenied, .originForbidden, .topicUnknown: self = .notAuthorized
+        case .rateLimited, .connectRateLimit, .connectionLimit: self = .serverBusy
+        case .notReplicated, .draining, .unavailable, .internal: self = .serverUnavailable
+        case .addressLimit, .subscriptionLimit, .presenceLimit, .groupLimit, .traceLimit, .queryLimit, .queryShare,
+            .queryLine, .scheduleLimit:
+            self = .quotaExceeded
+        case .invalidMessage, .topicExists, .rowUnknown, .notATable, .notSupported, .cursorTooOld, .queryWrong,
+            .tableUnknown, .requestFailed, .memberUnknown, .memberNeeded, .backupUnderWay, .scheduleUnknown:
+            self = .implementationSpecific
+        }
+    }
+
+    /// Whether the same request may succeed on a new connection.
+    var isTemporary: Bool { self == .serverBusy || self == .serverUnavailable || self == .badCredentials }
+}
+
+extension MQTTFailure {
+    init(_ refusal: Refusal) { self.init(MQTTReason(refusal), refusal.sentence) }
+}

@@ -1,0 +1,173 @@
+import Broker
+import DequeModule
+import Model
+
+/// Publishes a client's messages, and acknowledges them in their order of arrival (§4.6).
+struct MQTTPublisher {
+    /// The Receive Maximum that the node announces. Many clients ignore it, so the node pauses a client that has this
+    /// many unanswered packets. Only too many unreleased QoS 2 messages end the connection.
+    static let receiveMaximum = 1_024
+    /// The Topic Alias Maximum that the node announces.
+    static let aliasMaximum: UInt32 = 10
+    /// The longest name that can have an alias, in bytes. This limits the work that a tiny packet can cause.
+    static let aliasedNameLimit = 1_024
+    /// The node pauses a client whose held messages exceed this size, in bytes.
+    private static let heldByteLimit = 1 << 20
+
+    private var aliases: [UInt32: String] = [:]
+    private var exchanges: MQTTExchanges
+    /// nil if the session ends with the connection, so that nothing is saved.
+    private var saves: Saves?
+    /// Actions that wait until the exchanges are saved, and the messages that must not overtake them.
+    private var held = Deque<(action: Action, save: UInt64)>()
+    private var heldBytes = 0
+    private var answers = Deque<Answer>()
+    /// The request number of the first answer.
+    private var firstNumber: UInt32 = 0
+
+    /// Counts the saves of the exchanges. One save runs at a time, and the next covers all changes in the meantime.
+    private struct Saves {
+        var needed: UInt64 = 0
+        var started: UInt64 = 0
+        var finished: UInt64 = 0
+    }
+
+    private enum Action {
+        /// `number` is nil at QoS 0.
+        case publish(Command.Publish, number: UInt32?)
+        case complete(id: UInt16)
+    }
+
+    private struct Answer {
+        let kind: MQTTPacket.Kind
+        let id: UInt16
+        /// nil until the outcome is known.
+        var packet: [UInt8]?
+    }
+
+    init(_ exchanges: MQTTExchanges, isLasting: Bool) {
+        self.exchanges = exchanges
+        saves = isLasting ? Saves() : nil
+    }
+
+    /// Whether further packets must wait.
+    var isFull: Bool { max(answers.count, held.count) >= Self.receiveMaximum || heldBytes > Self.heldByteLimit }
+
+    mutating func publish(_ packet: MQTTPacket.Publish, _ turn: inout MQTTTurn) throws(MQTTFailure) {
+        var packet = packet
+        packet.topic = try resolveAlias(of: packet)
+        let number = packet.qos == .atMostOnce ? nil : firstNumber &+ UInt32(answers.count)
+        var messageID: String?
+        if packet.qos == .exactlyOnce {
+            let capacity = saves == nil ? Int(UInt16.max) : MQTTExchanges.storedLimit
+            let limit = turn.encoder.version == .v5 ? Self.receiveMaximum : capacity
+            messageID = try exchanges.begin(packet.id, limit: limit)
+            let repeated = messageID == nil ? turn.encoder.acknowledgement(.pubrec, id: packet.id) : nil
+            answers.append(Answer(kind: .pubrec, id: packet.id, packet: repeated))
+            if messageID == nil { return sendAnswers(&turn) }
+        } else if packet.qos == .atLeastOnce {
+            answers.append(Answer(kind: .puback, id: packet.id))
+        }
+        var command: Command.Publish
+        do { command = try Command.Publish(packet) } catch {
+            if let number { try answer(number, refusal: error, isExplained: turn.encoder.wantsReasons == true, &turn) }
+            return
+        }
+        command.messageID = messageID
+        performOrHold(.publish(command, number: number), until: messageID == nil ? 0 : requireSave(), &turn)
+    }
+
+    /// Handles PUBREL. PUBCOMP lets the client reuse the id, so it waits until the release is saved.
+    mutating func release(_ id: UInt16, _ turn: inout MQTTTurn) {
+        exchanges.release(id)
+        performOrHold(.complete(id: id), until: requireSave(), &turn)
+    }
+
+    /// Handles the outcome of a publish.
+    ///
+    /// - Throws: if the refusal is temporary. A client sends a message again only after it has reconnected.
+    mutating func answer(
+        _ number: UInt32, refusal: Refusal?, isExplained: Bool = true, _ turn: inout MQTTTurn
+    ) throws(MQTTFailure) {
+        let index = Int(number &- firstNumber)
+        guard index < answers.count else { return }
+        let (answer, reason) = (answers[index], refusal.map { MQTTReason($0) } ?? .success)
+        if let refusal, reason.isTemporary { throw MQTTFailure(refusal) }
+        answers[index].packet = turn.encoder.acknowledgement(
+            answer.kind, id: answer.id, reason, sentence: isExplained ? refusal?.sentence : nil)
+        if answer.kind == .pubrec {
+            if refusal == nil { exchanges.markPublished(answer.id) } else { exchanges.release(answer.id) }
+            _ = requireSave()
+        }
+        sendAnswers(&turn)
+    }
+
+    /// Starts a save if the exchanges have changed and no save is running.
+    mutating func saveIfNeeded(_ turn: inout MQTTTurn) {
+        guard let count = saves, count.needed > count.started, count.started == count.finished else { return }
+        saves?.started += 1
+        turn.request(.consumer(.setState(exchanges.stored)), for: .save)
+    }
+
+    /// Called when the running save is replicated.
+    mutating func saved(_ turn: inout MQTTTurn) {
+        saves?.finished += 1
+        while let next = held.first, next.save <= saves?.finished ?? 0 {
+            held.removeFirst()
+            heldBytes -= Self.size(of: next.action)
+            Self.perform(next.action, &turn)
+        }
+    }
+
+    /// Called when the connection ends. Held QoS 2 messages are dropped: the client will send them again.
+    mutating func finish(_ turn: inout MQTTTurn) {
+        for entry in held where entry.save == 0 { Self.perform(entry.action, &turn) }
+        (held, heldBytes) = ([], 0)
+        if let saves, saves.needed > saves.started { turn.request(.consumer(.setState(exchanges.stored))) }
+    }
+
+    /// Returns the number of the save that will include the latest change; 0 if nothing is saved.
+    private mutating func requireSave() -> UInt64 {
+        guard let started = saves?.started else { return 0 }
+        saves?.needed = started + 1
+        return started + 1
+    }
+
+    private mutating func performOrHold(_ action: Action, until save: UInt64, _ turn: inout MQTTTurn) {
+        guard save > 0 || !held.isEmpty else { return Self.perform(action, &turn) }
+        held.append((action, save))
+        heldBytes += Self.size(of: action)
+    }
+
+    private static func perform(_ action: Action, _ turn: inout MQTTTurn) {
+        switch action {
+        case .publish(let command, let number): turn.request(.publish(command), for: .publish, number: number)
+        case .complete(let id): turn.send(.pubcomp, id: id)
+        }
+    }
+
+    private static func size(of action: Action) -> Int {
+        if case .publish(let command, _) = action { command.payload.count + command.headers.byteCount } else { 0 }
+    }
+
+    private mutating func sendAnswers(_ turn: inout MQTTTurn) {
+        while let packet = answers.first?.packet {
+            turn.send(packet)
+            answers.removeFirst()
+            firstNumber &+= 1
+        }
+    }
+
+    /// Returns the packet's topic name (§3.3.2.3.4).
+    private mutating func resolveAlias(of packet: MQTTPacket.Publish) throws(MQTTFailure) -> String {
+        guard let alias = packet.properties.number(.topicAlias) else { return packet.topic }
+        guard (1...Self.aliasMaximum).contains(alias), packet.topic.utf8.count <= Self.aliasedNameLimit else {
+            throw MQTTFailure(
+                .invalidTopicAlias,
+                "a topic alias must be 1 to \(Self.aliasMaximum), for a name of at most \(Self.aliasedNameLimit) bytes")
+        }
+        if !packet.topic.isEmpty { aliases[alias] = packet.topic }
+        guard let name = aliases[alias] else { throw .violation("topic alias \(alias) needs a topic name first") }
+        return name
+    }
+}

@@ -1,0 +1,60 @@
+import Broker
+import DequeModule
+import Model
+
+/// Sends the retained messages for new subscriptions. It reads the next page only after the last one has been sent, so
+/// a slow client uses little memory.
+struct MQTTRetainedReader {
+    /// The maximum number of subscriptions that wait for their retained messages. One more ends the connection.
+    private static let waitingLimit = 10_000
+
+    private var waiting = Deque<(subscription: MQTTSubscriptions.Granted, after: TopicName?)>()
+    /// The subscription whose page is being read; nil if it has ended in the meantime.
+    private var current: MQTTSubscriptions.Granted?
+    private var isReading = false
+    /// How many messages wait for room in the consumer's window.
+    private var enqueued = 0
+
+    mutating func append(_ subscription: MQTTSubscriptions.Granted, _ turn: inout MQTTTurn) throws(MQTTFailure) {
+        guard waiting.count < Self.waitingLimit else {
+            throw MQTTFailure(.quotaExceeded, "at most \(Self.waitingLimit) subscriptions may await retained messages")
+        }
+        waiting.append((subscription, nil))
+        readNext(&turn)
+    }
+
+    mutating func cancel(_ ids: Set<ConsumerSubscription.ID>) {
+        waiting.removeAll { ids.contains($0.subscription.id) }
+        if let id = current?.id, ids.contains(id) { current = nil }
+    }
+
+    mutating func send(_ page: RetainedPage, at now: WallTime, _ turn: inout MQTTTurn) {
+        isReading = false
+        defer { readNext(&turn) }
+        guard let subscription = current else { return }
+        if let next = page.next { waiting.prepend((subscription, next)) }
+        for retained in page.messages {
+            if !subscription.usesFanOut {
+                let published = retained.message.header(MQTTHeader.qos)?.first.flatMap(MQTTQoS.init(rawValue:))
+                let (qos, tag) = (min(published ?? .exactlyOnce, subscription.options.qos), subscription.options.stored)
+                turn.request(.consumer(.enqueue(retained.row, qos.guarantee, tag: tag)), for: .retained)
+                enqueued += 1
+            } else if var packet = MQTTPacket.Publish(retained.message, turn.encoder.version, at: now) {
+                packet.isRetained = true
+                turn.send(turn.encoder.publish(packet))
+            }
+        }
+    }
+
+    /// Called when the consumer has delivered an enqueued message.
+    mutating func delivered(_ turn: inout MQTTTurn) {
+        enqueued = max(0, enqueued - 1)
+        readNext(&turn)
+    }
+
+    private mutating func readNext(_ turn: inout MQTTTurn) {
+        guard !isReading, enqueued == 0, let next = waiting.popFirst() else { return }
+        (current, isReading) = (next.subscription, true)
+        turn.request(.retained(next.subscription.id.filter, after: next.after), for: .retained)
+    }
+}

@@ -1,0 +1,104 @@
+import Broker
+import Model
+
+/// The state of a client after CONNACK. Routes packets, replies and notices to the part that they concern.
+struct MQTTSession {
+    /// Whether the session outlives its connection.
+    let isLasting: Bool
+    private let context: ConversationContext
+    private var publisher: MQTTPublisher
+    private var subscriptions: MQTTSubscriptions
+    private var deliveries: MQTTDeliveries
+    private var retained = MQTTRetainedReader()
+    private var systemTopics = MQTTSystemTopics()
+
+    init(
+        _ handshake: MQTTHandshake, _ consumer: OpenedConsumer, _ context: ConversationContext, _ turn: inout MQTTTurn
+    ) throws(MQTTFailure) {
+        self.context = context
+        isLasting = handshake.expiry > .zero
+        var exchanges = MQTTExchanges(prefix: handshake.connectionName)
+        do { if !consumer.state.isEmpty { exchanges = try MQTTExchanges(stored: consumer.state) } } catch {
+            throw MQTTFailure(.implementationSpecific, "the stored session cannot be read (\(error)): start clean")
+        }
+        publisher = MQTTPublisher(exchanges, isLasting: isLasting)
+        // Fan-out stores nothing, and cannot leave out a message that is too large for one client.
+        let takesEveryMessage = turn.encoder.packetLimit >= context.mqttPacketLimit
+        subscriptions = MQTTSubscriptions(allowsFanOut: !isLasting && !consumer.isResumed && takesEveryMessage)
+        deliveries = MQTTDeliveries(aliasMaximum: handshake.connect.properties.number(.topicAliasMaximum) ?? 0)
+        for subscription in consumer.subscriptions where subscription.id.group == nil {
+            let options = MQTTSubscription.Options(stored: subscription.options)
+            systemTopics.subscribe(subscription.id.filter, options, &turn)
+        }
+    }
+
+    /// Whether further packets must wait for a reply from the core.
+    var isBusy: Bool { subscriptions.isChanging || publisher.isFull }
+
+    mutating func receive(_ packet: MQTTPacket, _ turn: inout MQTTTurn) throws(MQTTFailure) {
+        switch packet {
+        case .connect, .disconnect: preconditionFailure("the conversation begins and ends the session")
+        case .ping: turn.send(MQTTEncoder.pingResponse)
+        case .publish(let publish): try publisher.publish(publish, &turn)
+        case .acknowledgement(.pubrel, let id, _): publisher.release(id, &turn)
+        case .acknowledgement(let kind, let id, let isFailure):
+            try deliveries.acknowledged(kind, id: id, isFailure: isFailure, &turn)
+        case .subscribe(let id, let wanted): subscriptions.subscribe(id, wanted, &turn)
+        case .unsubscribe(let id, let filters):
+            let ids = filters.map(MQTTSubscription.id(of:))
+            let unshared = ids.compactMap { $0?.group == nil ? $0 : nil }
+            retained.cancel(Set(unshared))
+            for id in unshared { systemTopics.unsubscribe(id.filter) }
+            subscriptions.unsubscribe(id, ids, &turn)
+        }
+    }
+
+    mutating func receive(
+        _ reply: Reply, for purpose: MQTTTurn.Purpose, number: UInt32?, _ turn: inout MQTTTurn
+    ) throws(MQTTFailure) {
+        switch (purpose, reply, number) {
+        case (.publish, .refused(let refusal), let number?): try publisher.answer(number, refusal: refusal, &turn)
+        case (.publish, _, let number?): try publisher.answer(number, refusal: nil, &turn)
+        case (.save, .refused(let refusal), _), (.retained, .refused(let refusal), _): throw MQTTFailure(refusal)
+        case (.save, _, _): publisher.saved(&turn)
+        case (.retained, .retained(let page), _): retained.send(page, at: context.clock(), &turn)
+        case (.receipt, .refused(let refusal), let id?): try deliveries.receiptRefused(UInt16(id), refusal, &turn)
+        case (.subscribe, _, _):
+            let granted = try subscriptions.answered(reply, at: number.map { Int($0) }, &turn)
+            for subscription in granted where subscription.id.group == nil {
+                systemTopics.subscribe(subscription.id.filter, subscription.options, &turn)
+                guard subscription.options.wantsRetained(isNew: subscription.isNew) else { continue }
+                try retained.append(subscription, &turn)
+            }
+        default: break
+        }
+    }
+
+    mutating func receive(_ notice: Notice, _ turn: inout MQTTTurn) throws(MQTTFailure) {
+        switch notice {
+        case .event(let item):
+            guard let message = item.record.message,
+                let packet = MQTTPacket.Publish(message, turn.encoder.version, at: context.clock())
+            else { return }
+            turn.send(turn.encoder.publish(packet))
+        case .consumer(.delivery(let delivery)):
+            deliveries.deliver(delivery, at: context.clock(), &turn)
+            if !delivery.tag.isEmpty, !delivery.isRedelivery { retained.delivered(&turn) }
+        case .consumer(.released(let id)): deliveries.release(id, &turn)
+        // MQTT cannot end one subscription. After reconnecting, the client learns from SUBACK what it may still read.
+        case .subscriptionEnded(_, let refusal): throw MQTTFailure(refusal)
+        case .figures(let report):
+            systemTopics.report(report, uptime: max(.zero, context.clock() - context.node.started), &turn)
+        default: break
+        }
+    }
+
+    /// Called at the end of every turn.
+    mutating func saveIfNeeded(_ turn: inout MQTTTurn) { publisher.saveIfNeeded(&turn) }
+
+    /// Releases the consumer without waiting for the socket to close, so that the will is published on time.
+    mutating func close(expiry: Duration? = nil, keepsWill: Bool, _ turn: inout MQTTTurn) {
+        publisher.finish(&turn)
+        turn.request(.consumer(.close(expiry: expiry, keepsWill: keepsWill)))
+    }
+}

@@ -1,0 +1,146 @@
+import Broker
+import Model
+
+/// Carries out SUBSCRIBE and UNSUBSCRIBE, one packet at a time.
+///
+/// Plain QoS 0 subscriptions use the core's fan-out, which encodes a message once for all of them. Once a client asks
+/// for more, its new subscriptions belong to its consumer, which prepares each delivery separately.
+struct MQTTSubscriptions {
+    /// A subscription that has just been granted.
+    struct Granted {
+        let id: ConsumerSubscription.ID
+        let options: MQTTSubscription.Options
+        var isNew = false
+        let usesFanOut: Bool
+    }
+
+    /// A packet that waits for the core's replies.
+    private struct Change {
+        let answer: MQTTPacket.Kind
+        let id: UInt16
+        /// The reason code of each filter.
+        var codes: [UInt8]
+        /// The requested subscriptions, by their position in the packet. Refused ones are removed.
+        var granted: [Int: Granted] = [:]
+        /// The positions of the filters in the request to the consumer.
+        var ofConsumer: [Int] = []
+        var unanswered = 0
+        var sentence: String?
+    }
+
+    private var usesFanOut: Bool
+    private var fannedOut: Set<TopicFilter> = []
+    private var change: Change?
+
+    init(allowsFanOut: Bool) { usesFanOut = allowsFanOut }
+
+    /// Whether a packet is unanswered. Later packets wait, so that a client receives what it publishes next.
+    var isChanging: Bool { change != nil }
+
+    mutating func subscribe(_ id: UInt16, _ wanted: [MQTTSubscription], _ turn: inout MQTTTurn) {
+        let ids = wanted.map { MQTTSubscription.id(of: $0.text) }
+        usesFanOut = usesFanOut && wanted.allSatisfy(\.options.isPlain) && ids.allSatisfy { $0?.group == nil }
+        var change = Change(answer: .suback, id: id, codes: wanted.map { _ in MQTTReason.success.rawValue })
+        var added: [ConsumerSubscription] = []
+        for (index, options) in wanted.map(\.options).enumerated() {
+            guard let id = ids[index] else {
+                change.codes[index] = MQTTReason.invalidFilter.rawValue
+                change.sentence = "a filter with wildcards may have at most \(TopicName.maximumLength) bytes"
+                continue
+            }
+            change.granted[index] = Granted(id: id, options: options, usesFanOut: usesFanOut)
+            if usesFanOut {
+                var command = Command.Subscribe(filters: [id.filter])
+                command.channel.missingTopic = .wait
+                turn.request(.subscribe(command), for: .subscribe, number: UInt32(index))
+                change.unanswered += 1
+            } else {
+                let subscription = ConsumerSubscription(
+                    id, guarantee: options.qos.guarantee, skipsOwn: options.isNoLocal, options: options.stored)
+                change.codes[index] = MQTTQoS(subscription.guarantee).rawValue
+                change.ofConsumer.append(index)
+                added.append(subscription)
+            }
+        }
+        start(change, .subscribe(added), &turn)
+    }
+
+    /// - Parameter ids: nil for a filter that no subscription can have.
+    mutating func unsubscribe(_ id: UInt16, _ ids: [ConsumerSubscription.ID?], _ turn: inout MQTTTurn) {
+        var change = Change(
+            answer: .unsuback, id: id, codes: ids.map { _ in MQTTReason.noSubscriptionExisted.rawValue })
+        for case (let index, let id?) in ids.enumerated() {
+            if id.group == nil, fannedOut.remove(id.filter) != nil {
+                turn.request(.unsubscribe([id.filter]), for: .subscribe, number: UInt32(index))
+                change.unanswered += 1
+            } else {
+                change.ofConsumer.append(index)
+            }
+        }
+        start(change, .unsubscribe(change.ofConsumer.compactMap { ids[$0] }), &turn)
+    }
+
+    /// Handles a reply. After the last one, answers the client and returns the subscriptions that it was granted.
+    ///
+    /// - Parameter index: the position of the filter; nil for the consumer's reply.
+    mutating func answered(_ reply: Reply, at index: Int?, _ turn: inout MQTTTurn) throws(MQTTFailure) -> [Granted] {
+        guard let positions = index.map({ [$0] }) ?? change?.ofConsumer else { return [] }
+        switch reply {
+        case .refused(let refusal):
+            for position in positions { try refuse(position, refusal) }
+        case .subscribed(let filter, _, _, _):
+            let isNew = fannedOut.insert(filter).inserted
+            change?.granted[positions[0]]?.isNew = isNew
+        case .unsubscribed: change?.codes[positions[0]] = MQTTReason.success.rawValue
+        case .consumer(.subscribed(let results)):
+            for (position, result) in zip(positions, results) {
+                switch result {
+                case .failure(let refusal): try refuse(position, refusal)
+                case .success(let isNew): replaceFannedOut(at: position, isNewToConsumer: isNew, &turn)
+                }
+            }
+        case .consumer(.unsubscribed(let results)):
+            for (position, existed) in zip(positions, results) where existed {
+                change?.codes[position] = MQTTReason.success.rawValue
+            }
+        default: break
+        }
+        change?.unanswered -= 1
+        return finishIfAnswered(&turn)
+    }
+
+    private mutating func start(_ change: Change, _ command: ConsumerCommand, _ turn: inout MQTTTurn) {
+        self.change = change
+        if !change.ofConsumer.isEmpty {
+            turn.request(.consumer(command), for: .subscribe)
+            self.change?.unanswered += 1
+        }
+        _ = finishIfAnswered(&turn)
+    }
+
+    /// Ends the fan-out subscription that a subscription of the consumer replaces. The new one is live already, so no
+    /// message is lost [MQTT-3.8.4-4].
+    private mutating func replaceFannedOut(at position: Int, isNewToConsumer: Bool, _ turn: inout MQTTTurn) {
+        guard let id = change?.granted[position]?.id else { return }
+        let isReplaced = id.group == nil && fannedOut.remove(id.filter) != nil
+        if isReplaced { turn.request(.unsubscribe([id.filter])) }
+        change?.granted[position]?.isNew = isNewToConsumer && !isReplaced
+    }
+
+    /// Clients do not retry a refused filter, so a temporary refusal ends the connection instead.
+    private mutating func refuse(_ position: Int, _ refusal: Refusal) throws(MQTTFailure) {
+        let reason = MQTTReason(refusal)
+        guard !reason.isTemporary else { throw MQTTFailure(refusal) }
+        // 0x80 is the one failure that the clients of all versions recognize. The Reason String has the details.
+        change?.codes[position] = (reason == .quotaExceeded ? reason : .unspecified).rawValue
+        change?.granted[position] = nil
+        change?.sentence = refusal.sentence
+    }
+
+    private mutating func finishIfAnswered(_ turn: inout MQTTTurn) -> [Granted] {
+        guard let done = change, done.unanswered == 0 else { return [] }
+        change = nil
+        turn.send(turn.encoder.results(done.answer, id: done.id, codes: done.codes, sentence: done.sentence))
+        return done.codes.indices.compactMap { done.granted[$0] }
+    }
+}

@@ -1,0 +1,44 @@
+import Broker
+import Model
+
+/// Shows the node's metrics under `$SYS/broker`, with mosquitto's names. These topics are not stored.
+struct MQTTSystemTopics {
+    /// The core's limit on subscriptions bounds this table.
+    private var filters = FilterTree<MQTTSubscription.Options>()
+    /// The last value that the client received for each topic.
+    private var sent: [TopicName: String] = [:]
+    private var isFollowing = false
+
+    /// Ignores filters outside `$SYS`.
+    mutating func subscribe(_ filter: TopicFilter, _ options: MQTTSubscription.Options, _ turn: inout MQTTTurn) {
+        guard filter.text.utf8.starts(with: "$SYS/".utf8) else { return }
+        filters[filter] = options
+        sent = sent.filter { !filter.matches($0.key) }
+        if !isFollowing { turn.request(.followFigures) }
+        isFollowing = true
+    }
+
+    mutating func unsubscribe(_ filter: TopicFilter) { filters[filter] = nil }
+
+    /// Sends the values that have changed. The first value of a topic is marked as retained.
+    mutating func report(_ report: StatusReport, uptime: Duration, _ turn: inout MQTTTurn) {
+        guard !filters.isEmpty else { return }
+        let figures = report.figures
+        let values: KeyValuePairs<String, String> = [
+            "version": "roost version \(figures.version)", "uptime": "\(uptime.components.seconds) seconds",
+            "clients/connected": "\(figures.connections)", "subscriptions/count": "\(figures.subscriptions)",
+            "messages/received": "\(figures.messagesIn)", "messages/sent": "\(figures.messagesOut)",
+            "heap/current": "\(figures.memory)", "topics/count": "\(figures.topics)", "node": figures.node,
+            "cluster/alive": "\(report.cluster.members.count { $0.state == "alive" })",
+        ]
+        for (path, value) in values {
+            guard let name = try? TopicName("$SYS/broker/\(path)") else { preconditionFailure("\(path) is a name") }
+            let matches = filters.matches(name)
+            guard !matches.isEmpty, sent[name] != value else { continue }
+            var packet = MQTTPacket.Publish(topic: name.text, isRetained: sent[name] == nil, payload: Array(value.utf8))
+            for id in matches.compactMap(\.value.identifier) { packet.properties.append(.subscriptionID, number: id) }
+            turn.send(turn.encoder.publish(packet))
+            sent[name] = value
+        }
+    }
+}

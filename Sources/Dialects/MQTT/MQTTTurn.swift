@@ -1,0 +1,48 @@
+import Broker
+
+/// Collects what the parts of a conversation produce for one input.
+struct MQTTTurn {
+    let encoder: MQTTEncoder
+    private var packets: [UInt8] = []
+    private var controls: [DialectStep] = []
+    private(set) var requests: [Request] = []
+
+    /// Why the conversation made a request. It is the `method` of the request's reference.
+    enum Purpose: String {
+        case connect, publish, save, subscribe, retained, receipt
+        /// The outcome does not matter to the client.
+        case other
+
+        func reference(_ number: UInt32? = nil) -> RequestReference {
+            RequestReference(id: nil, method: rawValue, wantsReply: self != .other, batch: number)
+        }
+    }
+
+    init(_ encoder: MQTTEncoder) { self.encoder = encoder }
+
+    /// The requests come last. The core may answer them at once, and the packets for these answers must not overtake
+    /// this turn's packets.
+    var steps: [DialectStep] {
+        var steps: [DialectStep] = packets.isEmpty ? [] : [.sendBinary(packets)]
+        steps += controls
+        for request in requests { steps.append(.request(request)) }
+        return steps
+    }
+
+    /// Sends a packet. Returns false and drops it if it exceeds the client's Maximum Packet Size [MQTT-3.1.2-25].
+    @discardableResult
+    mutating func send(_ packet: [UInt8]) -> Bool {
+        guard packet.count <= encoder.packetLimit else { return false }
+        if packets.isEmpty { packets = packet } else { packets += packet }
+        return true
+    }
+
+    /// Sends a successful PUBREL or PUBCOMP.
+    mutating func send(_ kind: MQTTPacket.Kind, id: UInt16) { send(encoder.acknowledgement(kind, id: id)) }
+
+    mutating func request(_ command: Command, for purpose: Purpose = .other, number: UInt32? = nil) {
+        requests.append(Request(reference: purpose.reference(number), command: command))
+    }
+
+    mutating func perform(_ step: DialectStep) { controls.append(step) }
+}

@@ -1,0 +1,208 @@
+/// Splits a client's byte stream into packets, and checks their syntax. After an error, the stream cannot continue.
+package struct MQTTDecoder {
+    /// The version that the client named in CONNECT; nil until then.
+    package private(set) var version: MQTTVersion?
+    /// The maximum size of a packet in bytes. A larger packet is refused as soon as its header has arrived.
+    var packetLimit: Int
+    private var buffer: [UInt8] = []
+    /// Where the next packet begins in `buffer`.
+    private var start = 0
+
+    package init(packetLimit: Int) { self.packetLimit = packetLimit }
+
+    /// The number of bytes that are not decoded yet.
+    var backlog: Int { buffer.count - start }
+
+    package mutating func append(_ bytes: [UInt8]) {
+        buffer.removeFirst(start)
+        start = 0
+        if buffer.isEmpty { buffer = bytes } else { buffer += bytes }
+    }
+
+    /// Returns the next packet; nil if it has not arrived completely.
+    package mutating func next() throws(MQTTFailure) -> MQTTPacket? {
+        guard backlog > 0 else { return nil }
+        let first = buffer[start]
+        guard let kind = MQTTPacket.Kind(rawValue: first >> 4) else { throw .violation("there is no packet type 0") }
+        guard version != nil || kind == .connect else { throw .silent("the first packet must be CONNECT") }
+        guard var body = try nextBody() else { return nil }
+        let packet: MQTTPacket
+        if let version {
+            packet = try body.packet(kind, firstByte: first, version)
+        } else {
+            let version = try readVersion(from: &body)
+            packet = .connect(try body.connect(firstByte: first, version))
+        }
+        try body.requireEnd()
+        return packet
+    }
+
+    private mutating func nextBody() throws(MQTTFailure) -> MQTTFieldReader? {
+        var reader = MQTTFieldReader(buffer[(start + 1)...])
+        guard reader.rest.count >= 4 || reader.rest.contains(where: { $0 < 0x80 }) else { return nil }
+        let length: Int
+        do { length = Int(try reader.varint()) } catch { throw .silent(error.sentence) }
+        let size = reader.rest.startIndex - start + length
+        guard size <= packetLimit else {
+            throw MQTTFailure(.packetTooLarge, "the packet has \(size) bytes; it may have at most \(packetLimit)")
+        }
+        guard size <= backlog else { return nil }
+        start += size
+        // An idle connection keeps no buffer.
+        if backlog == 0 { (buffer, start) = ([], 0) }
+        return MQTTFieldReader(reader.rest.prefix(length))
+    }
+
+    private mutating func readVersion(from body: inout MQTTFieldReader) throws(MQTTFailure) -> MQTTVersion {
+        let name = try body.string()
+        guard name == "MQTT" || name == "MQIsdp" else { throw .silent("the protocol name must be MQTT") }
+        let named = MQTTVersion(rawValue: try body.u8())
+        // An unknown version is refused in the newest format.
+        version = named ?? .v5
+        guard let named, (named == .v31) == (name == "MQIsdp") else {
+            throw MQTTFailure(.unsupportedVersion, "the protocol must be MQTT 3.1, 3.1.1 or 5.0")
+        }
+        return named
+    }
+}
+
+// The bodies of the packets.
+extension MQTTFieldReader {
+    /// The maximum number of filters in SUBSCRIBE and UNSUBSCRIBE. A client that sends more is disconnected.
+    private static let filterLimit = 1_024
+
+    fileprivate mutating func packet(
+        _ kind: MQTTPacket.Kind, firstByte: UInt8, _ version: MQTTVersion
+    ) throws(MQTTFailure) -> MQTTPacket {
+        // MQTT 3.1 sets the flag DUP in every packet that it sends again.
+        let hasValidFlags = (version == .v31 ? firstByte & ~8 : firstByte) == kind.firstByte
+        switch kind {
+        case .publish: return .publish(try publish(flags: firstByte, version))
+        case .connect, .connack: throw .violation("\(kind.name) is not allowed after the first CONNECT")
+        case .auth: throw .violation("AUTH needs an authentication method, and this node has none")
+        case _ where !hasValidFlags: throw .malformed("the flags of \(kind.name) must be \(kind.firstByte & 15)")
+        case .pingreq where !isAtEnd, .pingresp where !isAtEnd: throw .silent("\(kind.name) must be empty")
+        case .suback, .unsuback, .pingresp: throw .violation("only a server may send \(kind.name)")
+        case .pingreq: return .ping
+        case .puback, .pubrec, .pubrel, .pubcomp: return try acknowledgement(kind, version)
+        case .subscribe, .unsubscribe: return try filters(kind, version)
+        case .disconnect:
+            let (code, properties) = try outcome(version, allowing: [.sessionExpiry, .reasonString, .serverReference])
+            return .disconnect(keepsWill: code != 0, sessionExpiry: properties.number(.sessionExpiry))
+        }
+    }
+
+    /// Reads what follows the version.
+    fileprivate mutating func connect(
+        firstByte: UInt8, _ version: MQTTVersion
+    ) throws(MQTTFailure) -> MQTTPacket.Connect {
+        guard rest.count >= 3 else { throw .silent("CONNECT must have flags and a keep-alive") }
+        let flags = try u8()
+        guard version == .v31 || (firstByte & 15 == 0 && flags & 1 == 0) else {
+            throw .silent("the reserved flags of CONNECT must be 0")
+        }
+        guard let willQoS = MQTTQoS(rawValue: flags >> 3 & 3) else { throw .silent("the will's QoS must be 0, 1 or 2") }
+        var connect = MQTTPacket.Connect(isCleanStart: flags & 2 != 0, keepAlive: try u16())
+        connect.properties = try properties(version, allowing: MQTTProperty.ofConnect)
+        guard let clientID = String(mqtt: try binary()) else {
+            throw MQTTFailure(version == .v5 ? .invalidClientID : nil, "the client id must be printable UTF-8")
+        }
+        connect.clientID = clientID
+        if flags & 4 != 0 {
+            connect.will = try will(willQoS, isRetained: flags & 0x20 != 0, version)
+        } else if flags & 0x38 != 0, version != .v31 {
+            throw .violation("without a will, its QoS and retain flags must be 0")
+        }
+        guard version == .v5 || flags & 0xC0 != 0x40 else { throw .violation("a password needs a user name") }
+        do {
+            if flags & 0x80 != 0 { connect.user = try string() }
+            if flags & 0x40 != 0 { connect.password = try binary() }
+        } catch {
+            throw .silent("the credentials are malformed: \(error.sentence)")
+        }
+        return connect
+    }
+
+    private mutating func will(
+        _ qos: MQTTQoS, isRetained: Bool, _ version: MQTTVersion
+    ) throws(MQTTFailure) -> MQTTPacket.Publish {
+        let properties = try properties(version, allowing: MQTTProperty.ofWill)
+        let topic = try topicName()
+        guard !topic.isEmpty, topic.utf8.first != UInt8(ascii: "$") else {
+            throw .violation("the will's topic must not be empty or begin with $")
+        }
+        return MQTTPacket.Publish(
+            topic: topic, qos: qos, isRetained: isRetained, properties: properties, payload: try binary())
+    }
+
+    private mutating func publish(flags: UInt8, _ version: MQTTVersion) throws(MQTTFailure) -> MQTTPacket.Publish {
+        guard let qos = MQTTQoS(rawValue: flags >> 1 & 3) else { throw .malformed("the QoS must be 0, 1 or 2") }
+        var publish = MQTTPacket.Publish(
+            topic: try topicName(), qos: qos, isRetained: flags & 1 != 0, isDuplicate: flags & 8 != 0)
+        if qos > .atMostOnce {
+            publish.id = try packetID(ifZero: .protocolError)
+        } else if publish.isDuplicate {
+            throw .malformed("the flag DUP must be 0 at QoS 0")
+        }
+        publish.properties = try properties(version, allowing: MQTTProperty.ofPublish)
+        guard !publish.topic.isEmpty || publish.properties[.topicAlias] != nil else {
+            throw .malformed("PUBLISH needs a topic name or a topic alias")
+        }
+        publish.payload = Array(try bytes(rest.count))
+        return publish
+    }
+
+    private mutating func acknowledgement(
+        _ kind: MQTTPacket.Kind, _ version: MQTTVersion
+    ) throws(MQTTFailure) -> MQTTPacket {
+        let id = try packetID(ifZero: .protocolError)
+        let code = try outcome(version, allowing: [.reasonString]).code
+        let answersPublish = kind == .puback || kind == .pubrec
+        guard code == 0 || (answersPublish ? [0x10, 0x80, 0x83, 0x87, 0x90, 0x91, 0x97, 0x99] : [0x92]).contains(code)
+        else { throw .violation("\(kind.name) has no reason code \(code)") }
+        return .acknowledgement(kind, id: id, isFailure: code >= 0x80)
+    }
+
+    private mutating func filters(_ kind: MQTTPacket.Kind, _ version: MQTTVersion) throws(MQTTFailure) -> MQTTPacket {
+        let id = try packetID(ifZero: .malformedPacket)
+        let allowed: [MQTTProperty] = kind == .subscribe ? [.subscriptionID] : []
+        let identifier = try properties(version, allowing: allowed, otherwise: .malformedPacket).number(.subscriptionID)
+        var subscriptions: [MQTTSubscription] = []
+        repeat {
+            guard subscriptions.count < Self.filterLimit else {
+                throw MQTTFailure(.quotaExceeded, "\(kind.name) may have at most \(Self.filterLimit) filters")
+            }
+            let (text, options) = (try string(), kind == .subscribe ? try u8() : 0)
+            guard version == .v5 || options < 3 else { throw .malformed("the requested QoS must be 0, 1 or 2") }
+            subscriptions.append(try MQTTSubscription(text, options: options, identifier: identifier))
+        } while !isAtEnd
+        return kind == .subscribe
+            ? .subscribe(id: id, subscriptions) : .unsubscribe(id: id, filters: subscriptions.map(\.text))
+    }
+
+    /// Reads a reason code and properties. The sender may omit the properties, or both.
+    private mutating func outcome(
+        _ version: MQTTVersion, allowing allowed: [MQTTProperty]
+    ) throws(MQTTFailure) -> (code: UInt8, properties: MQTTProperties) {
+        let code = version == .v5 && !isAtEnd ? try u8() : 0
+        return (code, isAtEnd ? MQTTProperties() : try properties(version, allowing: allowed))
+    }
+
+    private mutating func properties(
+        _ version: MQTTVersion, allowing allowed: [MQTTProperty], otherwise: MQTTReason = .protocolError
+    ) throws(MQTTFailure) -> MQTTProperties {
+        version == .v5 ? try MQTTProperties(from: &self, allowing: allowed, otherwise: otherwise) : MQTTProperties()
+    }
+
+    private mutating func packetID(ifZero reason: MQTTReason) throws(MQTTFailure) -> UInt16 {
+        let id = try u16()
+        guard id != 0 else { throw MQTTFailure(reason, "a packet identifier must be 1 or more") }
+        return id
+    }
+
+    private mutating func topicName() throws(MQTTFailure) -> String {
+        let name = try string()
+        guard !name.hasMQTTWildcard else { throw .malformed("a topic name must not contain + or #") }
+        return name
+    }
+}

@@ -1,0 +1,111 @@
+import Model
+
+/// Encodes the packets for one client.
+struct MQTTEncoder {
+    static let pingResponse = [MQTTPacket.Kind.pingresp.firstByte, 0]
+
+    let version: MQTTVersion
+    /// The largest packet that the client accepts, in bytes.
+    let packetLimit: Int
+    /// The client's Request Problem Information; nil if it sent none.
+    let wantsReasons: Bool?
+
+    /// - Parameter properties: the properties of the client's CONNECT.
+    init(_ version: MQTTVersion, _ properties: MQTTProperties = MQTTProperties()) {
+        self.version = version
+        packetLimit = properties.number(.maximumPacketSize).map { Int($0) } ?? .max
+        wantsReasons = properties.number(.requestProblemInformation).map { $0 == 1 }
+    }
+
+    /// Encodes a CONNACK that accepts the client.
+    func acceptance(isSessionPresent: Bool, _ properties: MQTTProperties) -> [UInt8] {
+        packet(.connack, [isSessionPresent && version != .v31 ? 1 : 0, 0], properties)
+    }
+
+    /// Encodes a CONNACK that refuses the client; nil if its version has no code for the reason.
+    func rejection(_ reason: MQTTReason, sentence: String?) -> [UInt8]? {
+        guard let code = version == .v5 ? reason.rawValue : reason.returnCode else { return nil }
+        return explained(.connack, [0, code], sentence) ?? packet(.connack, [0, code], MQTTProperties())
+    }
+
+    /// Encodes DISCONNECT; nil before MQTT 5, where only clients send it.
+    func disconnect(_ reason: MQTTReason, sentence: String?) -> [UInt8]? {
+        guard version == .v5 else { return nil }
+        return explained(.disconnect, [reason.rawValue], sentence) ?? packet(.disconnect, [reason.rawValue], nil)
+    }
+
+    /// Encodes a DISCONNECT that names other servers (§4.11); nil before MQTT 5.
+    func redirection(to servers: [String]) -> [UInt8]? {
+        var properties = MQTTProperties()
+        if !servers.isEmpty { properties.append(.serverReference, text: servers.joined(separator: " ")) }
+        return version == .v5 ? packet(.disconnect, [MQTTReason.useAnotherServer.rawValue], properties) : nil
+    }
+
+    /// Encodes PUBACK, PUBREC, PUBREL or PUBCOMP.
+    func acknowledgement(
+        _ kind: MQTTPacket.Kind, id: UInt16, _ reason: MQTTReason = .success, sentence: String? = nil
+    ) -> [UInt8] {
+        guard version == .v5, reason != .success else { return [kind.firstByte, 2] + id.bytes }
+        let header = id.bytes + [reason.rawValue]
+        return explained(kind, header, sentence) ?? packet(kind, header, nil)
+    }
+
+    /// Encodes SUBACK or UNSUBACK, with one code for each filter.
+    func results(_ kind: MQTTPacket.Kind, id: UInt16, codes: [UInt8], sentence: String?) -> [UInt8] {
+        guard version == .v5 else {
+            let codes = kind == .suback ? codes.map { min($0, MQTTReason.unspecified.rawValue) } : []
+            return packet(kind, id.bytes, nil, payload: codes)
+        }
+        return explained(kind, id.bytes, sentence, payload: codes)
+            ?? packet(kind, id.bytes, MQTTProperties(), payload: codes)
+    }
+
+    func publish(_ publish: MQTTPacket.Publish) -> [UInt8] {
+        var header = ByteWriter()
+        header.mqttField(publish.topic.utf8)
+        if publish.qos > .atMostOnce { header.u16(publish.id) }
+        var bytes = packet(.publish, header.bytes, publish.properties, payload: publish.payload)
+        bytes[0] |= publish.qos.rawValue << 1
+        if publish.isDuplicate { bytes[0] |= 8 }
+        if publish.isRetained { bytes[0] |= 1 }
+        return bytes
+    }
+
+    /// Encodes a packet with a Reason String; nil if there is none, or the client cannot take it.
+    private func explained(
+        _ kind: MQTTPacket.Kind, _ header: [UInt8], _ sentence: String?, payload: [UInt8] = []
+    ) -> [UInt8]? {
+        guard let sentence, wantsReasons != false else { return nil }
+        var properties = MQTTProperties()
+        properties.append(.reasonString, text: sentence)
+        let bytes = packet(kind, header, properties, payload: payload)
+        return bytes.count <= packetLimit ? bytes : nil
+    }
+
+    private func packet(
+        _ kind: MQTTPacket.Kind, _ header: [UInt8], _ properties: MQTTProperties?, payload: [UInt8] = []
+    ) -> [UInt8] {
+        var encoded = ByteWriter(reservingCapacity: 0)
+        if version == .v5 { properties?.write(to: &encoded) }
+        let length = header.count + encoded.bytes.count + payload.count
+        var writer = ByteWriter(reservingCapacity: length + 5)
+        writer.u8(kind.firstByte)
+        writer.varint(UInt64(length))
+        writer.raw(header)
+        writer.raw(encoded.bytes)
+        writer.raw(payload)
+        return writer.bytes
+    }
+}
+
+extension ByteWriter {
+    /// Appends a string or binary data with its length (§1.5.6). The caller has checked that the length fits.
+    mutating func mqttField(_ bytes: some Collection<UInt8>) {
+        u16(UInt16(bytes.count))
+        raw(bytes)
+    }
+}
+
+extension UInt16 {
+    fileprivate var bytes: [UInt8] { [UInt8(self >> 8), UInt8(self & 0xFF)] }
+}

@@ -1,0 +1,65 @@
+/// Reads the data types of MQTT (§1.5) from the body of a packet.
+struct MQTTFieldReader {
+    private(set) var rest: ArraySlice<UInt8>
+
+    init(_ bytes: ArraySlice<UInt8>) { rest = bytes }
+
+    var isAtEnd: Bool { rest.isEmpty }
+
+    mutating func bytes(_ count: Int) throws(MQTTFailure) -> ArraySlice<UInt8> {
+        guard count <= rest.count else { throw .malformed("the packet ends in the middle of a field") }
+        defer { rest = rest.dropFirst(count) }
+        return rest.prefix(count)
+    }
+
+    mutating func u8() throws(MQTTFailure) -> UInt8 { UInt8(try integer(width: 1)) }
+    mutating func u16() throws(MQTTFailure) -> UInt16 { UInt16(try integer(width: 2)) }
+
+    /// Reads a big-endian integer of at most 4 bytes.
+    mutating func integer(width: Int) throws(MQTTFailure) -> UInt32 {
+        try bytes(width).reduce(0) { $0 << 8 | UInt32($1) }
+    }
+
+    mutating func varint() throws(MQTTFailure) -> UInt32 {
+        var value: UInt32 = 0
+        for index in 0..<4 {
+            let byte = try u8()
+            guard byte != 0 || index == 0 else { break }
+            value |= UInt32(byte & 0x7F) << (7 * index)
+            if byte < 0x80 { return value }
+        }
+        throw .malformed("a variable byte integer must have its shortest form, and at most 4 bytes")
+    }
+
+    mutating func binary() throws(MQTTFailure) -> [UInt8] { Array(try bytes(Int(try u16()))) }
+
+    mutating func string() throws(MQTTFailure) -> String {
+        guard let text = String(mqtt: try bytes(Int(try u16()))) else {
+            throw .malformed("a string must be UTF-8 without control characters and noncharacters")
+        }
+        return text
+    }
+
+    func requireEnd() throws(MQTTFailure) {
+        guard isAtEnd else { throw .malformed("the packet has \(rest.count) bytes after its last field") }
+    }
+}
+
+extension String {
+    /// Decodes a string. Returns nil if receivers may treat it as malformed (§1.5.4). Forwarding such a string would
+    /// let a publisher disconnect the subscribers.
+    init?(mqtt bytes: some Collection<UInt8>) {
+        guard bytes.count <= UInt16.max else { return nil }
+        if bytes.allSatisfy({ $0 >= 0x20 && $0 < 0x7F }) {
+            self.init(decoding: bytes, as: UTF8.self)
+            return
+        }
+        guard let text = String(validating: bytes, as: UTF8.self) else { return nil }
+        for scalar in text.unicodeScalars {
+            if scalar.properties.generalCategory == .control || scalar.properties.isNoncharacterCodePoint { return nil }
+        }
+        self = text
+    }
+
+    var hasMQTTWildcard: Bool { utf8.contains { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") } }
+}

@@ -1,0 +1,96 @@
+import Broker
+import Model
+
+/// One filter of a SUBSCRIBE, with its options (§3.8.3).
+package struct MQTTSubscription: Equatable {
+    let text: String
+    let options: Options
+
+    /// The subscription options and the subscription identifier.
+    struct Options: Equatable {
+        fileprivate let flags: UInt8
+        let identifier: UInt32?
+
+        var qos: MQTTQoS { MQTTQoS(rawValue: flags & 3) ?? .atMostOnce }
+        var isNoLocal: Bool { flags & 4 != 0 }
+        var isRetainAsPublished: Bool { flags & 8 != 0 }
+
+        /// Whether all subscribers with such options receive the same bytes for a message.
+        var isPlain: Bool { flags & 15 == 0 && identifier == nil }
+
+        /// Applies the option Retain Handling.
+        func wantsRetained(isNew: Bool) -> Bool { flags >> 4 == 0 || (flags >> 4 == 1 && isNew) }
+    }
+
+    /// Checks the syntax of a filter (§4.7, §4.8.2) and of its options.
+    init(_ text: String, options flags: UInt8, identifier: UInt32?) throws(MQTTFailure) {
+        self.text = text
+        options = Options(flags: flags, identifier: identifier)
+        guard flags & 3 != 3, flags < 0x30 else {
+            throw .malformed("QoS and Retain Handling must be 0, 1 or 2, and the reserved options must be 0")
+        }
+        let (group, filter) = Self.split(text)
+        guard !filter.isEmpty else { throw .malformed("a topic filter must not be empty") }
+        guard Self.hasValidWildcards(Array(filter.utf8)) else {
+            throw .malformed(TopicNameError.misplacedWildcard.description)
+        }
+        guard let group else { return }
+        guard !group.isEmpty, !group.hasMQTTWildcard else {
+            throw .malformed("a shared subscription must be $share/NAME/FILTER, without wildcards in NAME")
+        }
+        guard !options.isNoLocal else { throw .violation("a shared subscription must not have the option No Local") }
+    }
+
+    /// Translates a valid filter for the core. Returns nil if it has wildcards and is too long.
+    static func id(of text: String) -> ConsumerSubscription.ID? {
+        let (group, filter) = split(text)
+        do throws(TopicNameError) {
+            guard filter.hasMQTTWildcard else {
+                return ConsumerSubscription.ID(TopicFilter(try TopicName(escaping: filter)), group: group)
+            }
+            guard filter.utf8.count <= TopicName.maximumLength else { return nil }
+            var levels = filter.topicLevels.map { String($0) }
+            for (index, level) in levels.enumerated() where !level.isEmpty && !level.hasMQTTWildcard {
+                levels[index] = try TopicName(escaping: level).text
+            }
+            return ConsumerSubscription.ID(try TopicFilter(levels.joined(separator: "/")), group: group)
+        } catch {
+            return nil
+        }
+    }
+
+    private static let slash = UInt8(ascii: "/")
+
+    private static func split(_ text: String) -> (group: String?, filter: String) {
+        guard text.utf8.starts(with: "$share/".utf8) else { return (nil, text) }
+        let parts = text.utf8.split(separator: slash, maxSplits: 2, omittingEmptySubsequences: false)
+            .map { String(Substring($0)) }
+        return (parts[1], parts.count == 3 ? parts[2] : "")
+    }
+
+    private static func hasValidWildcards(_ filter: [UInt8]) -> Bool {
+        filter.indices.allSatisfy { index in
+            let (beginsLevel, isLast) = (index == 0 || filter[index - 1] == slash, index == filter.count - 1)
+            return switch filter[index] {
+            case UInt8(ascii: "+"): beginsLevel && (isLast || filter[index + 1] == slash)
+            case UInt8(ascii: "#"): beginsLevel && isLast
+            default: true
+            }
+        }
+    }
+}
+
+// A consumer stores the options as their flags, followed by the identifier if there is one.
+extension MQTTSubscription.Options {
+    init(stored: [UInt8]) {
+        var reader = MQTTFieldReader(stored.dropFirst())
+        self.init(flags: stored.first ?? 0, identifier: reader.isAtEnd ? nil : try? reader.varint())
+    }
+
+    var stored: [UInt8] {
+        var writer = ByteWriter(reservingCapacity: 5)
+        writer.u8(flags)
+        if let identifier { writer.varint(UInt64(identifier)) }
+        return writer.bytes
+    }
+}

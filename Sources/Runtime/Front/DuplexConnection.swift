@@ -1,0 +1,236 @@
+import Broker
+import Dialects
+import Model
+import NIOCore
+import WebSocket
+
+/// A connection on which both sides send messages, over WebSocket or plain TCP. It performs the dialect's steps.
+///
+/// If a client keeps sending requests without reading the replies, the node stops reading from it once the unread
+/// replies exceed a limit.
+class DuplexConnection: ClientConnection {
+    /// The dialect, if it only translates messages. This avoids the overhead of ``DialectStep``s.
+    let translator: (any TranslatingDialect)?
+    /// The negotiated compression window; nil for no compression.
+    let window: DeflateWindow?
+    /// Bytes of replies written while the connection was congested.
+    private var unreadReplies = 0
+    /// Whether the shard has paused this client.
+    private(set) var isHeld = false
+    /// The branches of the connection; nil until the first one opens.
+    private var branches: ClientBranches?
+    /// Timer for steps that the dialect has scheduled.
+    private var dueTimer: DueTimer?
+    private var isPausedByDialect = false
+    /// The token that the node created for the client's password; nil if the client sent none.
+    private var loginToken: String?
+
+    override init(dialect: any Dialect, form: WireForm, loop: FrontLoop, opening: ClientOpening) {
+        translator = dialect as? any TranslatingDialect
+        if case .frame(_, let window) = form { self.window = window } else { window = nil }
+        super.init(dialect: dialect, form: form, loop: loop, opening: opening)
+    }
+
+    override func channelInactive(context: ChannelHandlerContext) {
+        dueTimer?.cancel()
+        super.channelInactive(context: context)
+        branches = nil
+    }
+
+    func submit(_ requests: inout [(connection: ConnectionID, request: Request)]) {
+        guard !requests.isEmpty, stage == .open else { return }
+        loop.submit(requests)
+        requests = []
+    }
+
+    // MARK: Steps of the dialect
+
+    func perform(_ steps: [DialectStep], _ requests: inout [(connection: ConnectionID, request: Request)]) {
+        for step in steps { perform(step, .text, &requests) }
+    }
+
+    /// Performs a step of the dialect. Consecutive requests are submitted together.
+    private func perform(
+        _ step: DialectStep, _ opcode: Opcode, _ requests: inout [(connection: ConnectionID, request: Request)]
+    ) {
+        guard let connection, stage == .open else { return }
+        switch step {
+        case .request(let request): requests.append((connection, request))
+        case .open(let branch, let form):
+            var open = branches ?? ClientBranches()
+            let session = loop.open(branch, of: self, connection)
+            open.insert(branch, form, as: session)
+            branches = open
+            // A new branch inherits the connection's congestion, so its events are also served from the log.
+            if isCongested { loop.congested(session) }
+        case .requestOn(let branch, let request):
+            guard let session = branches?.connection(of: branch) else { return }
+            requests.append((connection, Self.rateLimitCharge))
+            requests.append((session, request))
+        case .end(let branch):
+            submit(&requests)
+            if let session = branches?.remove(branch) { loop.closed(session) }
+        case .send(let text):
+            submit(&requests)
+            writeReply(frame(opcode, text))
+        case .sendBinary(let bytes):
+            submit(&requests)
+            writeReply(frame(.binary, bytes))
+        case .close(let code, let reason):
+            submit(&requests)
+            close(code: code, reason)
+        case .logIn(let user, let password, let reference): logIn(user: user, password: password, reference)
+        case .setReading(let isReading):
+            isPausedByDialect = !isReading
+            setReading(mayRead)
+        case .updateEncoding: form = loop.index(of: loop.forms[Int(form)].with(dialect.encoding))
+        case .wake(let delay):
+            dueTimer?.cancel()
+            dueTimer = DueTimer(
+                loop.eventLoop.assumeIsolated().scheduleTask(in: delay.timeAmount) { self.performDueSteps() })
+        }
+    }
+
+    /// A no-op request, submitted with each branch request to charge it to the connection's rate limit.
+    private static let rateLimitCharge = Request(
+        reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
+
+    private func performDueSteps() {
+        dueTimer = nil
+        performUnrequested(dialect.stepsWhenDue())
+    }
+
+    override var branchConnections: [ConnectionID] { branches?.connections ?? [] }
+
+    /// How events for a branch are written; nil if the branch has ended.
+    func form(of branch: BranchID) -> BranchForm? { branches?.form(of: branch) }
+
+    // MARK: To the client
+
+    override func notify(_ notice: Notice) {
+        if case .tokenExpiring = notice { renewLogin() }
+        guard let translator else { return performUnrequested(dialect.steps(for: notice, on: nil)) }
+        if let text = translator.encode(notice) { write(frame(.text, text)) }
+    }
+
+    /// Sends a notice for a branch, unless the branch has ended.
+    func notify(_ notice: Notice, on branch: BranchID) {
+        guard let form = form(of: branch) else { return }
+        if case .event(let item) = notice { return write(frame(form.body.opcode, form.text(of: item))) }
+        performUnrequested(dialect.steps(for: notice, on: branch))
+    }
+
+    /// Performs steps that the client did not request. Their output does not count towards `unreadReplyLimit`.
+    private func performUnrequested(_ steps: [DialectStep]) {
+        var requests: [(connection: ConnectionID, request: Request)] = []
+        for step in steps {
+            switch step {
+            case .send(let text): write(frame(.text, text))
+            case .sendBinary(let bytes): write(frame(.binary, bytes))
+            default: perform(step, .text, &requests)
+            }
+        }
+        submit(&requests)
+    }
+
+    override func reply(_ reply: Reply, to reference: RequestReference) {
+        releaseOutput()
+        let opcode: Opcode = dialect.answersInBinary(reference) ? .binary : .text
+        if let translator {
+            for answer in translator.encode(reply, to: reference) { writeReply(frame(opcode, answer)) }
+            if let connection, stage == .open {
+                submitDialectRequests(translator.requestsAfterReply().map { (connection, $0) })
+            }
+        } else {
+            var requests: [(connection: ConnectionID, request: Request)] = []
+            for step in dialect.steps(for: reply, to: reference) { perform(step, opcode, &requests) }
+            submit(&requests)
+        }
+        if dialect.ends(after: reply, to: reference) { close(code: 1000, "") }
+    }
+
+    /// Prepares a message for this client only. Without WebSocket, it needs no frame.
+    func frame(_ opcode: Opcode, _ message: [UInt8]) -> ByteBuffer {
+        ByteBuffer(bytes: message)
+    }
+
+    /// Writes a reply. If the client is congested, the bytes count towards `unreadReplyLimit`.
+    func writeReply(_ bytes: ByteBuffer, frames: Int = 1) {
+        write(bytes, frames: frames)
+        if isCongested { countUnread(bytes.readableBytes) }
+    }
+
+    /// Counts output for a congested client. Above the limit, the node stops reading from it.
+    func countUnread(_ bytes: Int) {
+        unreadReplies += bytes
+        if unreadReplies > loop.settings.unreadReplyLimit { setReading(false) }
+    }
+
+    /// Whether the node may read from the client's socket.
+    var mayRead: Bool { !isHeld && !isPausedByDialect && !isMoving && unreadReplies <= loop.settings.unreadReplyLimit }
+
+    override func hasRoom() {
+        let wasReading = mayRead
+        unreadReplies = 0
+        if !wasReading, mayRead { setReading(true) }
+    }
+
+    override func pauseReading() {
+        isHeld = true
+        if stage == .open { setReading(false) }
+    }
+
+    override func resumeReading() {
+        isHeld = false
+        if stage == .open, mayRead { setReading(true) }
+    }
+
+    func setReading(_ isReading: Bool) {
+        guard let options = context?.channel.syncOptions else { return }
+        do {
+            try options.setOption(.autoRead, value: isReading)
+            if isReading { context?.read() }
+        } catch {
+            // The channel has just closed; `channelInactive` follows.
+            context?.close(promise: nil)
+        }
+    }
+
+    override func stopReading() { setReading(false) }
+
+    /// Writes the dialect's last message, if it has one. Call it just before closing.
+    func writeLastMessage(code: UInt16, _ reason: String) {
+        if let message = dialect.lastMessage(beforeClosingWith: code, reason: reason) { write(frame(.binary, message)) }
+    }
+
+    // MARK: Passwords
+
+    /// Exchanges a password for a token, and authenticates the session with the token.
+    private func logIn(user: String, password: String, _ reference: RequestReference) {
+        guard let connection, let logins = loop.logins, !loop.authentication.ignoresTokens else {
+            return authenticate(with: .success(""), reference)
+        }
+        Task { [port = loop.port, address] in
+            let result = await logins.result(name: user, password: password, from: address)
+            port.run { ($0.client(connection) as? DuplexConnection)?.authenticate(with: result, reference) }
+        }
+    }
+
+    /// Renews the token of a login, because the client does not know it. If the user no longer exists, the token
+    /// expires and the connection ends.
+    private func renewLogin() {
+        guard let loginToken, let logins = loop.logins else { return }
+        let result = Result { () throws(Refusal) -> String in try logins.renew(loginToken).token }
+        authenticate(with: result, RequestReference(id: nil, method: "", wantsReply: false))
+    }
+
+    private func authenticate(with result: Result<String, Refusal>, _ reference: RequestReference) {
+        switch result {
+        case .success(let token):
+            loginToken = token
+            performUnrequested([.request(Request(reference: reference, command: .authenticate(token: token)))])
+        case .failure(let refusal):
+            performUnrequested([.request(Request(reference: reference, command: .refuse(refusal)))])
+        }
+    }
+}

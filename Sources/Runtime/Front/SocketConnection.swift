@@ -1,0 +1,50 @@
+import Broker
+import Dialects
+import NIOCore
+
+/// A connection whose protocol runs directly on TCP or TLS. The dialect gets the bytes as they arrive, and finds the
+/// boundaries of messages itself.
+final class SocketConnection: DuplexConnection {
+    override func handlerAdded(context: ChannelHandlerContext) {
+        // There are no pings on this transport. If the client disables its own, the kernel detects a dead peer.
+        do { try context.channel.syncOptions?.setOption(.socketOption(.so_keepalive), value: 1) } catch {
+            // The channel has just closed; `channelInactive` follows.
+        }
+        super.handlerAdded(context: context)
+    }
+
+    override func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+        let bytes = unwrapInboundIn(data)
+        loop.counters[.bytesReceived] += UInt64(bytes.readableBytes)
+        guard stage == .open, let steps = dialect.steps(forBinary: bytes.withUnsafeReadableBytes { Array($0) }) else {
+            return
+        }
+        var requests: [(connection: ConnectionID, request: Request)] = []
+        perform(steps, &requests)
+        // One read can contain any number of messages. Nearly every message causes one request.
+        loop.counters[.messagesReceived] += UInt64(requests.count)
+        messageRate.count += UInt64(requests.count)
+        submit(&requests)
+    }
+
+    /// Closes the sending side, and discards input for up to `closeTimeout`. A full close could cause a TCP reset, and
+    /// the client could lose the last message.
+    override func close(code: UInt16, _ reason: String) {
+        guard stage == .open, let context, let connection else { return }
+        if code == 1000 { recordEnd(because: "the client closed it") } else { recordEnd(withCode: code, reason) }
+        if code == 1002 { loop.counters[.violations] += 1 }
+        writeLastMessage(code: code, reason)
+        loop.excludeFromBatch(connection)
+        flush()
+        loop.stopDirectSend(connection)
+        guard stage == .open else { return }
+        stage = .closing
+        setReading(true)
+        closeLater()
+        // This empty write completes after all earlier writes.
+        let channel = context.channel
+        context.writeAndFlush(wrapOutboundOut(ByteBuffer())).whenSuccess {
+            channel.eventLoop.execute { channel.close(mode: .output, promise: nil) }
+        }
+    }
+}
