@@ -9,6 +9,12 @@ package protocol Ledger: AnyObject {
     /// This node's current origin. Only this process assigns offsets under it.
     var origin: Origin { get }
 
+    /// The number of cluster members, alive or not, including this node.
+    var memberCount: Int { get }
+
+    /// The last generation of a topic that was deleted; 0 if there is none.
+    func deletedGeneration(of name: TopicName) -> UInt32
+
     /// Sequences messages. Returns one result for each message, in the same order.
     func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>]
 
@@ -43,11 +49,26 @@ package protocol Ledger: AnyObject {
 }
 
 extension Ledger {
+    /// The default for ledgers without a cluster.
+    package var memberCount: Int { 1 }
+
+    /// The default for ledgers that do not remember deleted topics.
+    package func deletedGeneration(of name: TopicName) -> UInt32 { 0 }
+
     /// The default for ledgers with small mailboxes: always returns everything.
     package func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) { (drainMailbox(), false) }
 
     /// The default for ledgers that defer no work.
     package func endTurn() {}
+
+    /// Sequences a message of a system topic, and creates the topic first if it is missing.
+    func write(_ draft: Draft, creating topic: TopicCreation) -> Result<Receipt, Refusal> {
+        let result = publish([draft])[0]
+        guard case .failure(.topicUnknown) = result else { return result }
+        // If the creation fails, another loop was faster, or the second attempt reports the reason.
+        _ = createTopic(topic)
+        return publish([draft])[0]
+    }
 }
 
 /// A topic to be created.

@@ -31,6 +31,7 @@ extension Shard {
         guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].isCongested else { return }
         sessions[sessionIndex].isCongested = false
         requests.drained(connection)
+        if let consumer = consumers[connection] { serve(consumer, &turn) }
         for topic in sessions[sessionIndex].feeds.keys.sorted() { continueCatchUp(sessionIndex, topic, &turn) }
         startReads(sessionIndex, &turn)
         queries.drained(connection, &turn)
@@ -52,6 +53,10 @@ extension Shard {
         switch turn.takePurpose(of: id) {
         case nil, .describe, .presence, .cluster, .figures, .followedFigures, .trace: return
         case .group(let key): groups.page(id, key, result, &topics, &turn)
+        case .consumer(let consumer): page(id, result, for: consumer, &turn)
+        case .consumerRecords:
+            directory?.page(result, topics, &turn)
+            finishDirectoryInput(&turn)
         case .groupRecords: groups.recordsPage(result, &topics, &turn)
         case .history(let connection, let reference, let name, let rowsOnly):
             guard let sessionIndex = sessions.index(of: connection) else { return }

@@ -1,11 +1,12 @@
 import Model
 
 extension Shard {
-    /// Starts the queue groups: loads their progress from the log.
+    /// Starts the queue groups and the consumers: loads their progress from the log.
     package mutating func startQueueGroups(at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         groups.loadProgress(&topics, &turn)
+        directory?.load(topics, &turn)
     }
 
     /// Prepares a clean stop: groups with acknowledgements get no more messages, and their progress is written now.

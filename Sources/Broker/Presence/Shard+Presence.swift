@@ -29,6 +29,7 @@ extension Shard {
             case .subscribers: occupancy.countChanged(event.key.place.topic, to: event.count, &turn)
             case .typing: typingChanged(event, &turn)
             case .responder: requests.responderChanged(event, &sessions, &turn)
+            case .sharingConsumer: sharingMemberChanged(event, &turn)
             case .groupMember: groups.memberChanged(event, &topics, &turn)
             }
         }

@@ -23,6 +23,9 @@ package enum PeerMessage: Sendable {
     case deliveryDeclined(DeliveryID, from: String)
     /// Takes a message back from a member that did not acknowledge it in time. The message goes to another member.
     case ackTimedOut(DeliveryID, from: ConnectionID, session: String)
+    indirect case consumer(ConsumerMessage)
+    /// Stays within the node.
+    indirect case directory(DirectoryMessage)
     /// Asks for events of a trace.
     case trace(TraceOrder)
     /// Reports events of a trace.
@@ -35,6 +38,8 @@ package enum PeerMessage: Sendable {
         switch self {
         // Once a request is sent, the responder may be processing it. So only unsent requests can be rerouted.
         case .request: .unsent
+        case .consumer(.inquiry), .consumer(.assigned): .unconfirmed
+        case .consumer, .directory: .never
         case .work(let work): work.key.acknowledges ? .unconfirmed : .unsent
         case .reply, .failed, .unanswered, .withdrawn, .deliveryAcknowledged, .deliveryDeclined, .ackTimedOut, .trace,
             .traced,
@@ -45,7 +50,11 @@ package enum PeerMessage: Sendable {
 
     /// The minimum wire format version that a node needs to decode the peer message.
     package var needs: UInt8 {
-        if case .users = self { WireVersions.users } else { WireVersions.peerMessages }
+        switch self {
+        case .consumer: WireVersions.consumers
+        case .users: WireVersions.users
+        default: WireVersions.peerMessages
+        }
     }
 
     /// Why a request is not answered.
@@ -155,6 +164,10 @@ extension PeerMessage {
             writer.request(RequestID(id))
             writer.connection(connection)
             writer.string(session)
+        case .consumer(let message):
+            writer.u8(40)
+            message.encode(into: &writer)
+        case .directory: preconditionFailure("a consumer talks only to the directory of its own node")
         case .trace(let order):
             writer.u8(9)
             writer.order(order)
@@ -210,6 +223,7 @@ extension PeerMessage {
             guard reason.utf8.count <= Command.RequestReply.failureLimit else { throw .invalid("peer message text") }
             self = .failed(id, reason, from: session)
         case 12: self = .users(try reader.users())
+        case 40: self = .consumer(try ConsumerMessage(from: &reader))
         case let kind: throw .invalid("peer message kind \(kind)")
         }
         try reader.requireEnd()

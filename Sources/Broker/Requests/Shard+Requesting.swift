@@ -32,7 +32,9 @@ extension Shard {
     }
 
     /// How many presence entries this loop has announced: members of topics, responders, and members of queue groups.
-    var announcedCount: Int { presence.announcedCount + requests.announcedCount + memberships.announcedCount }
+    var announcedCount: Int {
+        presence.announcedCount + requests.announcedCount + memberships.announcedCount + sharing.announcedCount
+    }
 
     /// Handles the timeouts that expire at this time.
     mutating func expire(at time: MonotonicTime, _ turn: inout Turn) {
@@ -75,6 +77,8 @@ extension Shard {
                 return
             }
             memberships.recall(id, from: connection, &turn)
+        case .directory(let message): route(message, &turn)
+        case .consumer(let message): route(message, &turn)
         case .trace(let order): watch(order, &turn)
         case .traced(let report): traced(report, &turn)
         case .users(let list): tracing.users.note(list)
@@ -88,6 +92,8 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         switch peerMessage {
         case .request(let request): requests.lost(request, avoiding: peers, &sessions, &turn)
+        case .consumer(let message): lost(message, &turn)
+        case .directory: break
         case .work(let work): groups.declined(work.id, by: work.session, &topics, &turn)
         case .reply(let id, _, _, let session): requests.replyLost(id, from: session, sessions, &turn)
         case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)

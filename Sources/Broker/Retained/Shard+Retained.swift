@@ -7,15 +7,8 @@ extension Shard {
     /// Call it before the message is sequenced. The message's acknowledgement then covers the row, and a subscriber
     /// that comes too late for the message finds the row.
     mutating func retain(_ draft: Draft) -> Refusal? {
-        guard draft.metadata?.headers.contains(RetainedMessage.marker) == true, draft.row == nil,
-            let generation = topics[draft.topic]?.definition.generation
-        else { return nil }
-        // If the creation fails, another loop was faster, or the write below fails too.
-        if topics.index(of: .retained) == nil { _ = ledger.createTopic(RetainedMessage.tableCreation) }
-        switch ledger.publish([RetainedMessage.row(for: draft, generation: generation)]).first {
-        case .failure(.rowUnknown), .success, nil: return nil
-        case .failure(let refusal): return refusal
-        }
+        guard draft.isRetained, let generation = topics[draft.topic]?.definition.generation else { return nil }
+        return ledger.retain(draft, generation: generation)
     }
 
     /// Frees the retained message of a deleted topic. If this fails, readers ignore the row because of its generation.
@@ -96,5 +89,20 @@ extension Shard {
         return topics[topic].definition.generation == retained.message.generation
             && topics[topic].retainedSequence <= retained.row.sequence
             && retained.message.expiry.map { $0 > now } ?? true
+    }
+}
+
+extension Draft {
+    /// Whether the message replaces the retained message of its topic.
+    var isRetained: Bool { metadata?.headers.contains(RetainedMessage.marker) == true && row == nil }
+}
+
+extension Ledger {
+    /// Writes the row of a retained message. Returns the reason if that fails.
+    func retain(_ draft: Draft, generation: UInt32) -> Refusal? {
+        switch write(RetainedMessage.row(for: draft, generation: generation), creating: RetainedMessage.tableCreation) {
+        case .failure(.rowUnknown), .success: nil
+        case .failure(let refusal): refusal
+        }
     }
 }

@@ -29,13 +29,14 @@ extension Shard {
     package func summary(of connection: ConnectionID, branches: [ConnectionID]) -> SessionSummary? {
         guard let session = sessions.index(of: connection).map({ sessions[$0] }) else { return nil }
         let all = [session] + branches.compactMap { sessions.index(of: $0).map { sessions[$0] } }
-        var filters: [TopicFilter] = []
+        var filters = consumerFilters(of: connection, upTo: SessionSummary.filterLimit)
         for each in all where filters.count < SessionSummary.filterLimit {
             filters += each.subscriptions.keys(upTo: SessionSummary.filterLimit - filters.count)
         }
         return SessionSummary(
             name: session.name, user: session.principal.user,
-            subscriptions: all.reduce(0) { $0 + $1.subscriptions.count }, filters: filters.sorted(),
+            subscriptions: all.reduce(consumerFilterCount(of: connection)) { $0 + $1.subscriptions.count },
+            filters: filters.sorted(),
             isBehind: session.isCongested,
             refusals: tracing.refusals.newest(SessionSummary.refusalLimit, of: connection))
     }
@@ -47,7 +48,7 @@ extension Shard {
     ) -> (user: String, subscriptions: Int)? {
         guard let session = sessions.index(of: connection).map({ sessions[$0] }) else { return nil }
         let more = branches.reduce(0) { $0 + (sessions.index(of: $1).map { sessions[$0].subscriptions.count } ?? 0) }
-        return (session.principal.user, session.subscriptions.count + more)
+        return (session.principal.user, session.subscriptions.count + consumerFilterCount(of: connection) + more)
     }
 
     /// Why a principal may not see the node's metrics and connections; nil if it may.

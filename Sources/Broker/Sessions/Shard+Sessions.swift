@@ -81,6 +81,7 @@ extension Shard {
         tasks.activations[connection] = nil
         requests.closed(sessionIndex, &sessions, &turn)
         memberships.closed(session.participant, &turn)
+        if let consumer = consumers[connection] { close(consumer, because: nil, &turn) }
         queries.closed(connection, &turn)
         for topic in session.feeds.keys.sorted() { unfollow(sessionIndex, topic, &turn) }
         presence.closed(connection, &turn)
@@ -146,6 +147,7 @@ extension Shard {
     mutating func checkAccess(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         checkFigures(sessionIndex, &turn)
         checkTraces(sessionIndex, &turn)
+        checkConsumer(sessionIndex, &turn)
         enqueueAccessCheck(sessionIndex, &turn)
     }
 

@@ -52,6 +52,8 @@ extension Shard {
         topics[topic].lastSequence = item.sequence
         topics[topic].recent.append(item, within: settings)
         if !groups.isEmpty || topics[topic].holdsGroups { groups.offer(item, message, &topics, &turn) }
+        if topics[topic].holdsConsumers { directory?.merge(item, &turn) }
+        if consumers.hasFilters { offerToConsumers(item, message, topic, &turn) }
         if item.isLost { return }
         let deliveredBefore = counters[.delivered]
         defer {

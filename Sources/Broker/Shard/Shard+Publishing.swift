@@ -119,7 +119,7 @@ extension Shard {
     }
 
     /// Returns the reason why a publish is refused; nil if it is accepted.
-    private mutating func check(
+    mutating func check(
         _ publish: Command.Publish, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> Refusal? {
         if let refusal = admit(.publish(publish), sessionIndex, at: turn.now) { return refusal }

@@ -81,7 +81,7 @@ extension Shard {
         case .reply(let reply): requests.reply(reply, reference, sessions[sessionIndex].participant, &turn)
         case .acknowledge(let number):
             memberships.acknowledge(number, reference, sessions[sessionIndex].participant, &turn)
-        case .consumer: turn.refuse(.notSupported("this node has no durable consumers"), connection, reference)
+        case .consumer(let command): perform(command, reference, sessionIndex, &turn)
         case .cluster, .figures, .followFigures:
             askForReport(request.command, reference, sessionIndex, &turn)
         case .trace(let trace): startTrace(trace, reference, sessionIndex, &turn)

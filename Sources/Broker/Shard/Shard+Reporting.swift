@@ -42,7 +42,9 @@ extension Shard {
                 turn.emit(.notify(connection, .figures(report)))
             }
         case .trace(let number): traceReported(number, result, &turn)
-        case .resolve, .follow, .history, .row, .retained, .removal, .describe, .presence, .group, .groupRecords, nil:
+        case .resolve, .follow, .history, .row, .retained, .removal, .describe, .presence, .group, .groupRecords,
+            .consumer,
+            .consumerRecords, nil:
             break
         }
     }

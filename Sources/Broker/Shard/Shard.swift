@@ -36,6 +36,10 @@ package struct Shard {
     var requests: RequestRouter
     var groups: QueueGroups
     var memberships: GroupMemberships
+    var consumers = Consumers()
+    var sharing = ConsumerGroups()
+    /// nil on all event loops but one.
+    var directory: ConsumerDirectory?
     private(set) var peers = Peers()
     /// The traces that operators have started.
     var tracing = Tracing()
@@ -64,6 +68,8 @@ package struct Shard {
         case trace(UInt64)
         case group(GroupKey)
         case groupRecords
+        case consumer(ConsumerID)
+        case consumerRecords
     }
 
     /// A kind of timer. Timers that belong to a connection are cancelled when the connection closes.
@@ -87,6 +93,10 @@ package struct Shard {
         /// A node has been unreachable for so long that the requests routed to it must fail.
         case cutOff(NodeID)
         case groups
+        case consumer(ConsumerID, ConsumerDeadline)
+        /// The dispatcher of a consumer group may have to be opened again.
+        indirect case consumerGroup(ConsumerKey)
+        indirect case directory(DirectoryDeadline)
         case topicWork
         /// Trace orders must be renewed, and missing messages reported.
         case traces
@@ -119,6 +129,7 @@ package struct Shard {
         requests = RequestRouter(settings: settings, place: place)
         groups = QueueGroups(settings: settings, place: place)
         memberships = GroupMemberships(settings: settings, place: place)
+        directory = place.loop == ConsumerDirectory.loop ? ConsumerDirectory(settings: settings, ledger: ledger) : nil
         topicWork = TopicWork(topicsPerTurn: settings.topicsPerTurn)
         agenda = Agenda(after: Self.firstNumber(at: place))
         acknowledgements = PendingAcknowledgements(
@@ -139,13 +150,18 @@ package struct Shard {
     package var nextDeadline: MonotonicTime { mutating get { agenda.nextDeadline } }
 
     /// How many connections of this loop follow a topic.
-    package func subscriberCount(of name: TopicName) -> Int { topics[name]?.followerCount ?? 0 }
+    package func subscriberCount(of name: TopicName) -> Int {
+        (topics[name]?.followerCount ?? 0) + consumers.reading(name).count
+    }
 
     /// How many connections of this loop follow each topic; topics that nobody follows are left out.
-    package var subscriberCounts: [TopicName: UInt64] { topics.followerCounts }
+    package var subscriberCounts: [TopicName: UInt64] {
+        topics.followerCounts.merging(
+            consumers.counts(among: topics, limit: settings.namesPerTurn), uniquingKeysWith: +)
+    }
 
     /// How many subscriptions are live on this loop.
-    package var subscriptionCount: Int { subscriptions.count }
+    package var subscriptionCount: Int { subscriptions.count + consumers.filterCount }
 
     /// How many connections are open.
     package var sessionCount: Int { sessions.count }
@@ -180,6 +196,7 @@ package struct Shard {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         access = policy
+        wakeDispatchers(&turn)
         for sessionIndex in sessions.indexes { checkAccess(sessionIndex, &turn) }
     }
 
@@ -195,6 +212,8 @@ package struct Shard {
         }
         let hasOtherNews = change.isOfReach || change.hasEndedRuns && groups.hasSettledShares
         groups.peersChanged(peers.runs, hasOtherNews: hasOtherNews, &turn)
+        directory?.peersChanged(peers, &turn)
+        if !change.recovered.isEmpty { wakeDispatchers(&turn) }
     }
 
     // MARK: Time and durability
@@ -254,6 +273,9 @@ package struct Shard {
             case .cutOff(let node): endCutOffRequests(at: node, &turn)
             case .topicWork: workOnTopics(&turn)
             case .groups: groupsAreDue(&turn)
+            case .consumer(let id, let deadline): consumerIsDue(id, deadline, &turn)
+            case .consumerGroup(let key): placeDispatcher(of: key, &turn)
+            case .directory(let deadline): directoryIsDue(deadline, &turn)
             case .traces: tracesAreDue(&turn)
             case .traceOrders: traceOrdersAreDue(&turn)
             case .receipts: receiptsAreDue(&turn)
@@ -273,6 +295,7 @@ package struct Shard {
     private mutating func acknowledge(_ entry: PendingAcknowledgements.Entry, _ turn: inout Turn) {
         switch entry.content {
         case .announcement(let announcement): turn.schedule(.interest(announcement), at: .zero)
+        case .consumerRecord(let holder): turn.send(.saved(holder.id, nil), to: holder)
         case .reply(let reply):
             guard let sessionIndex = sessions.index(of: entry.connection) else { return }
             sessions[sessionIndex].completeDeferredReply()
@@ -295,6 +318,9 @@ package struct Shard {
         switch entry.content {
         case .announcement(let announcement):
             for task in interests.failed(announcement) { abandon(task, refusal, &turn) }
+        case .consumerRecord(let holder):
+            let reason = "the consumer was not replicated to a majority in time: the outcome is unknown, try again"
+            turn.send(.saved(holder.id, .unavailable(reason)), to: holder)
         case .reply:
             guard let sessionIndex = sessions.index(of: entry.connection) else { return }
             sessions[sessionIndex].completeDeferredReply()

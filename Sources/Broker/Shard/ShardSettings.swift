@@ -139,6 +139,11 @@ package struct ShardSettings: Sendable {
     /// The maximum number of acknowledging groups per topic; default 100. A user who may not manage the topic can have
     /// at most half of them.
     package var groupsPerTopic = 100
+    /// The maximum number of stored consumers in the cluster; default 200,000. A user who is not an admin can have half
+    /// of them.
+    package var consumers = 200_000
+    /// The maximum total size of their records, in bytes; default 256 MiB. Every node keeps them in memory.
+    package var consumerBytes = 256 << 20
     /// The permission mask of a new topic if its creator specifies none. By default, every user can read and publish,
     /// and the owner can do everything.
     package var defaultPermission = PermissionMask.standard

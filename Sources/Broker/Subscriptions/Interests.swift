@@ -53,6 +53,9 @@ package struct Interests {
         turn.emit(.interest(InterestID(rawValue: turn.nextNumber()), added: [], removed: [filter]))
     }
 
+    /// Whether the other nodes have confirmed that they forward a filter.
+    func isConfirmed(_ filter: TopicFilter) -> Bool { interests[filter]?.isConfirmed == true }
+
     /// Makes a subscription wait for an announcement.
     package mutating func wait(_ task: SubscribeTask.ID, for id: InterestID) { announcements[id]?.waiting.append(task) }
 

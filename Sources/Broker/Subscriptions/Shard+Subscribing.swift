@@ -88,7 +88,9 @@ extension Shard {
     }
 
     mutating func interestConfirmed(_ id: InterestID, _ turn: inout Turn) {
-        for task in interests.confirmed(id, &turn) where tasks[task]?.interest == id {
+        for task in interests.confirmed(id, &turn) {
+            if let consumer = consumers[task] { runSteps(of: consumer, &turn) }
+            guard tasks[task]?.interest == id else { continue }
             tasks[task]?.interest = nil
             continueSubscribing(task, &turn)
         }

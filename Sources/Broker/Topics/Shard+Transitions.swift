@@ -17,6 +17,7 @@ extension Shard {
     ) {
         let topic = topics.insert(definition, heads: heads)
         groups.topicCreated(definition.name, topics)
+        updateConsumers(of: topic, isNew: true, &turn)
         if let name = definition.name.deadLetters, let letters = topics.index(of: name) {
             checkReaders(of: letters, &turn)
         }
@@ -36,6 +37,7 @@ extension Shard {
             return
         }
         topics[topic].definition = definition
+        updateConsumers(of: topic, isNew: false, &turn)
         if before.durability != definition.durability {
             for sessionIndex in topics[topic].followerSessions {
                 holdInterest(of: sessionIndex, inMemoryTopic: topic, &turn)
@@ -62,6 +64,7 @@ extension Shard {
         guard let topic = topics.index(of: name) else { return }
         topics[topic].silent = Cursor()
         groups.topicEnded(name, &topics, &turn)
+        removeConsumers(ofDeleted: name)
         endRemovals(of: name, &turn)
         presence.topicEnded(name, &turn)
         for sessionIndex in topics[topic].followerSessions {

@@ -25,6 +25,8 @@ struct TopicState {
     var isRestricted: Bool
     /// Whether this is the topic in which queue groups record their progress.
     let holdsGroups: Bool
+    /// Whether this is the table of durable consumers.
+    let holdsConsumers: Bool
 
     var name: TopicName { definition.name }
 
@@ -48,6 +50,7 @@ struct TopicState {
         self.heads = heads
         self.lastSequence = lastSequence
         holdsGroups = definition.name == GroupRecord.topic
+        holdsConsumers = definition.name == .consumers
         isRestricted = definition.name.text == ScheduleReport.topic
     }
 

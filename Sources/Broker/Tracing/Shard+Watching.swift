@@ -74,8 +74,8 @@ extension Shard {
     private func describe(_ user: String, at now: Now) -> [TraceEvent] {
         let storage = sessions.sessions(of: user, upTo: Self.subscriberLimit)
         var events = storage.map { sessionIndex in
-            let filters = sessions[sessionIndex].subscriptions.keys(upTo: SessionSummary.filterLimit).sorted()
-            let words = Self.words(for: filters, of: sessions[sessionIndex].subscriptions.count)
+            let summary = summary(of: sessions[sessionIndex].connection, branches: [])
+            let words = Self.words(for: summary?.filters ?? [], of: summary?.subscriptions ?? 0)
             return event(
                 .subscriber, at: now.wall, nil, client(sessionIndex), .connected, "it has subscribed to \(words)")
         }
@@ -196,6 +196,7 @@ extension Shard {
     private func subscribers(of name: TopicName) -> [SessionIndex] {
         guard let topic = topics.index(of: name) else { return [] }
         var found = topics[topic].followers(upTo: Self.subscriberLimit)
+        found += consumers.reading(name).prefix(Self.subscriberLimit).compactMap(session).filter { !found.contains($0) }
         for (_, connections) in subscriptions.wildcards(matching: name).prefix(Self.subscriberLimit) {
             for connection in connections.prefix(Self.subscriberLimit) {
                 guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].feeds[topic] == nil,
@@ -228,6 +229,7 @@ extension Shard {
         let filter = TopicFilter(name)
         let isSubscribed = session.subscriptions[filter] != nil || !wildcards(sessionIndex, matching: name).isEmpty
         if let permission { return (.forbidden, permission) }
+        if let standing = consumerStanding(sessionIndex, name) { return standing }
         if isSubscribed || session.tasks[filter] != nil { return (.subscribing, "its subscription is not live yet") }
         let others =
             session.subscriptions.count == 0
@@ -421,6 +423,7 @@ extension Shard {
                 let isWanted =
                     sessions[sessionIndex].feeds[topic] != nil
                     || !wildcards(sessionIndex, matching: message.topic).isEmpty
+                    || consumerStanding(sessionIndex, message.topic) != nil
                 guard subject.topic != nil || isWanted else { continue }
                 let (outcome, reason) = outcome(of: item, &selected, sessionIndex, topic)
                 events.append(event(.delivery, at: turn.now.wall, message.topic, client(sessionIndex), outcome, reason))

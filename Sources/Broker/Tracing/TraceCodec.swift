@@ -45,7 +45,7 @@ extension ByteWriter {
         varint(id.number)
     }
 
-    private mutating func origin(_ origin: Origin) {
+    mutating func origin(_ origin: Origin) {
         u64(origin.node.rawValue)
         u64(origin.epoch.rawValue)
     }

@@ -57,6 +57,13 @@ package enum LiveCommands {
             return try attributes.topics().map { .typing($0, isTyping: isTyping, state: []) }
         case "request": return try LiveRequests.requests(attributes)
         case "reply": return [try LiveRequests.reply(attributes)]
+        case "open-consumer": return [.consumer(try LiveConsumers.open(attributes))]
+        case "close-consumer": return [.consumer(try LiveConsumers.close(attributes))]
+        case "consume": return [.consumer(try LiveConsumers.subscribe(attributes))]
+        case "stop-consuming": return [.consumer(.unsubscribe([try LiveConsumers.subscription(attributes)]))]
+        case "confirm": return [.consumer(.confirmReceipt(try LiveConsumers.number(attributes)))]
+        case "ack" where try attributes.value("delivery") != nil:
+            return [.consumer(.acknowledge(try LiveConsumers.number(attributes)))]
         case "ack": return [try LiveGroups.acknowledgement(attributes)]
         default:
             // Quotes only the start of a long name.

@@ -45,11 +45,14 @@ struct LiveMessage {
         attributes = fields[2] ?? .emptyObject
     }
 
-    /// Returns the reference that identifies a command's reply. A publish without an `id` is answered only if it is
-    /// refused.
+    /// Returns the reference that identifies a command's reply. A publish or a consumer's acknowledgement without an
+    /// `id` is answered only if it is refused.
     func reference(for command: Command) -> RequestReference {
-        if case .publish = command { return RequestReference(id: id, method: method, wantsReply: id != nil) }
-        return RequestReference(id: id, method: method)
+        switch command {
+        case .publish, .consumer(.acknowledge), .consumer(.confirmReceipt):
+            RequestReference(id: id, method: method, wantsReply: id != nil)
+        default: RequestReference(id: id, method: method)
+        }
     }
 
     /// The list of methods, for error messages.
@@ -59,7 +62,7 @@ struct LiveMessage {
             "subscribe", "unsubscribe", "publish", "new-message", "create-topic", "destroy-topic", "list-topic",
             "get-topic", "set-topic", "set-topic-permission", "get-topic-permission", "history", "get-row", "list-rows",
             "presence", "set-presence", "typing", "request", "reply", "ack", "auth", "batch", "cluster", "metrics",
-            "ping",
+            "open-consumer", "close-consumer", "consume", "stop-consuming", "confirm", "ping",
         ].joined(separator: ", ")
 
     private static func id(_ view: JSONView?) throws(Refusal) -> [UInt8]? {

@@ -46,6 +46,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let users: UInt8 = 7
     /// The first version in which a frame can allow its receiver to sync later.
     package static let deferredSyncs: UInt8 = 8
+    /// The first version with the peer messages and announcements of durable consumers.
+    package static let consumers: UInt8 = 9
     /// The first version in which a message can have a content type and headers.
     package static let contentTypes: UInt8 = 9
 

@@ -31,6 +31,8 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         case groupMember = 3
         /// An event loop has counted subscriptions to the topic. The key names the loop instead of a connection.
         case subscribers = 4
+        /// The connection's consumer is a member of a consumer group. Only nodes use the entry's state.
+        case sharingConsumer = 20
 
         /// The lowest protocol version that supports this kind.
         package var needs: UInt8 {
@@ -38,6 +40,7 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
             case .member, .typing: WireVersions.presence
             case .responder, .groupMember: WireVersions.peerMessages
             case .subscribers: WireVersions.occupancy
+            case .sharingConsumer: WireVersions.consumers
             }
         }
     }

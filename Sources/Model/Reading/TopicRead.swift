@@ -12,6 +12,9 @@ package struct TopicRead: Sendable {
     package let isForGroup: Bool
     /// Whether the answer may wait a few seconds for damaged records to be repaired.
     package let waitsForRepairs: Bool
+    /// For `following`: the only partition to read; nil for all. The page then includes messages that duplicate those
+    /// of other partitions, so that a reader can fetch the very copy that it has delivered on another node.
+    package let partition: Partition?
 
     /// What to read, and in which order.
     package enum Mode: Sendable {
@@ -32,7 +35,7 @@ package struct TopicRead: Sendable {
 
     package init(
         topic: TopicName, generation: UInt32, mode: Mode, messageLimit: Int, byteLimit: Int, isForGroup: Bool = false,
-        waitsForRepairs: Bool = true
+        waitsForRepairs: Bool = true, partition: Partition? = nil
     ) {
         self.topic = topic
         self.generation = generation
@@ -41,13 +44,14 @@ package struct TopicRead: Sendable {
         self.byteLimit = byteLimit
         self.isForGroup = isForGroup
         self.waitsForRepairs = waitsForRepairs
+        self.partition = partition
     }
 
     /// The same request with another mode.
     package func with(_ mode: Mode) -> TopicRead {
         TopicRead(
             topic: topic, generation: generation, mode: mode, messageLimit: messageLimit, byteLimit: byteLimit,
-            isForGroup: isForGroup, waitsForRepairs: waitsForRepairs)
+            isForGroup: isForGroup, waitsForRepairs: waitsForRepairs, partition: partition)
     }
 }
 

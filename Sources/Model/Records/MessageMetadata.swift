@@ -55,7 +55,7 @@ package final class MessageMetadata: Equatable, Sendable {
     }
 
     /// Writes the content type, and then the other fields as one run of bytes, which readers can skip.
-    func encode(into writer: inout ByteWriter) {
+    package func encode(into writer: inout ByteWriter) {
         var fields = ByteWriter(reservingCapacity: headerBytes + 64)
         fields.u8(excludedSession == nil ? 0 : 1)
         if let excludedSession { fields.string(excludedSession) }
@@ -68,7 +68,7 @@ package final class MessageMetadata: Equatable, Sendable {
         writer.run(fields.bytes)
     }
 
-    static func decode(from reader: inout ByteReader) throws(FormatError) -> MessageMetadata {
+    package static func decode(from reader: inout ByteReader) throws(FormatError) -> MessageMetadata {
         guard let type = ContentType(rawValue: try reader.u8()) else { throw .invalid("content type") }
         var fields = ByteReader(try reader.run())
         let excluded: String? = try fields.count(upTo: 1) == 0 ? nil : try fields.string()

@@ -45,6 +45,9 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     /// The table with the retained message of each topic.
     package static let retained = TopicName(checked: "$retained")
 
+    /// The table in which the nodes store durable consumers.
+    package static let consumers = TopicName(checked: "$consumers")
+
     package var description: String { text }
 
     package static func < (left: TopicName, right: TopicName) -> Bool { left.text < right.text }

@@ -165,6 +165,10 @@ package final class LoopLedger: Ledger, Sendable {
         origin = shared.origin
     }
 
+    package var memberCount: Int { shared.read { $0.registry.members.count } }
+
+    package func deletedGeneration(of name: TopicName) -> UInt32 { shared.read { $0.registry.ended(name) } }
+
     package func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
         if let trouble = shared.trouble { return drafts.map { _ in .failure(.unavailable(trouble)) } }
         let now = shared.now

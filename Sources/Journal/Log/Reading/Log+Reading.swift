@@ -24,7 +24,7 @@ extension Log {
         case .following(let cursor, let after, _):
             page = try SubscriberReader(
                 topic: topic, cursor: cursor, after: after, now: now, limits: PageLimits(read),
-                isForGroup: read.isForGroup
+                isForGroup: read.isForGroup, only: read.partition
             )
             .page(with: &reader, damaged: &damaged)
             if !page.more { page.reached = max(appendedThrough, after) }

@@ -6,6 +6,7 @@ struct SubscriberReader {
     private let now: WallTime
     private let reason: Gap.Reason
     private let isForGroup: Bool
+    private let showsCopies: Bool
     private var limits: PageLimits
     private var walks: [Walk] = []
     private var page = TopicPage()
@@ -19,16 +20,18 @@ struct SubscriberReader {
     }
 
     init(
-        topic: MessageIndex, cursor: Cursor, after: UInt64, now: WallTime, limits: PageLimits, isForGroup: Bool = false
+        topic: MessageIndex, cursor: Cursor, after: UInt64, now: WallTime, limits: PageLimits, isForGroup: Bool = false,
+        only: Partition? = nil
     ) {
         self.topic = topic
         self.isForGroup = isForGroup
+        showsCopies = only != nil
         self.now = now
         self.limits = limits
         reason = topic.ring == nil ? .expired : .overrun
         page.cursor = cursor
         page.reached = after
-        for (number, partition) in topic.partitions.enumerated() {
+        for (number, partition) in topic.partitions.enumerated() where only == nil || partition.partition == only {
             let walk = Self.walk(over: partition, number: number, seen: cursor[partition.partition], after: after)
             if walk.next < partition.count || walk.seen < partition.head { walks.append(walk) }
         }
@@ -123,6 +126,9 @@ struct SubscriberReader {
     /// subscriber has already seen another copy. A queue group receives the copy with the earliest time. All nodes
     /// agree on that copy, so only one node delivers it.
     private func isShown(_ entry: Entry) -> Bool {
+        if showsCopies, entry.flags.contains(.hasCopies) {
+            return !entry.isExpired(at: now) && !entry.flags.contains(.damaged)
+        }
         let hidden: Entry.Flags = isForGroup ? [.hiddenFromHistory, .damaged] : [.hiddenFromSubscribers, .damaged]
         guard !entry.isExpired(at: now), entry.flags.isDisjoint(with: hidden) else { return false }
         guard !isForGroup, entry.flags.contains(.hasCopies) else { return true }

@@ -1,0 +1,149 @@
+import DequeModule
+import Model
+
+/// A consumer that is open on this event loop. It is a class because the shard works on it while it changes its other
+/// parts. Only ``Consumers`` keeps a reference between turns.
+final class Consumer {
+    enum Stage {
+        /// The directory has not answered yet.
+        case claiming
+        /// The consumer waits until its term is replicated, and looks for the topics in which it is behind.
+        case resuming(OpenedConsumer)
+        case open
+    }
+
+    let address: ConsumerAddress
+    let key: ConsumerKey
+    /// The connection that holds the consumer, and its `open` request; nil if the consumer dispatches for a group.
+    let client: (connection: ConnectionID, request: RequestReference)?
+    let options: ConsumerOptions
+    var stage = Stage.claiming
+    var subscriptions = ConsumerSubscriptions()
+    var reader: ConsumerReader
+    var window: DeliveryWindow
+    var saves: ConsumerSaves
+    /// The unfinished work of `open`, `subscribe` and `unsubscribe`, in order.
+    var steps = Deque<ConsumerStep>()
+    /// The protocol's own state.
+    var state: [UInt8] = []
+    /// The ids of the latest sessions that held the consumer, oldest first.
+    var sessions: [String] = []
+
+    init(
+        _ key: ConsumerKey, at address: ConsumerAddress, options: ConsumerOptions,
+        client: (ConnectionID, RequestReference)?
+    ) {
+        (self.key, self.address, self.options, self.client) = (key, address, options, client)
+        reader = ConsumerReader(keepsCursors: options.expiry > .zero)
+        window = DeliveryWindow(size: options.window)
+        saves = ConsumerSaves(of: address.id, isEnabled: options.expiry > .zero)
+    }
+
+    var id: ConsumerID { address.id }
+
+    var isOpen: Bool { if case .open = stage { true } else { false } }
+
+    /// Whether the consumer's position is stored.
+    var isDurable: Bool { saves.isEnabled }
+
+    /// Returns what to store, and the serial of the last delivery in it.
+    func snapshot(isFinal: Bool) -> (snapshot: ConsumerSnapshot, serial: UInt64) {
+        let progress = ConsumerProgress(
+            subscriptions: subscriptions.started, state: state, sessions: sessions, lastNumber: window.lastNumber,
+            deliveries: window.stored, cursors: reader.cursors)
+        let groups = progress.subscriptions.compactMap { ConsumerKey(groupOf: $0.id) }
+        let snapshot = ConsumerSnapshot(groups: groups, progress: progress.encoded(isFinal: isFinal))
+        return (snapshot, progress.deliveries.last?.id.serial ?? 0)
+    }
+
+    /// The subscriptions outside groups that want a message.
+    func subscriptions(for message: Message) -> [ConsumerSubscription] {
+        if let session = message.excludedSession, sessions.contains(session) { return [] }
+        let matches = subscriptions.matching(message.topic)
+        guard matches.contains(where: \.skipsOwn), sessions.contains(message.source) else { return matches }
+        return matches.filter { !$0.skipsOwn }
+    }
+
+    /// The highest guarantee of the subscriptions, or the publisher's if that is lower.
+    func guarantee(of message: Message, for subscriptions: [ConsumerSubscription]) -> DeliveryGuarantee {
+        let wanted = subscriptions.lazy.map(\.guarantee).max() ?? .unacknowledged
+        guard wanted > .unacknowledged, let name = options.guaranteeHeader,
+            let offered = message.header(name)?.first.flatMap(DeliveryGuarantee.init)
+        else { return wanted }
+        return min(wanted, offered)
+    }
+}
+
+/// A timer of a consumer.
+enum ConsumerDeadline: Hashable, CaseIterable {
+    case save
+    case steps
+    /// Sending or reading was paused, and can continue.
+    case retry
+    case ackTimeout
+}
+
+/// The consumers that are open on one event loop.
+struct Consumers {
+    private var all: [ConsumerID: Consumer] = [:]
+    private var ofConnections: [ConnectionID: Consumer] = [:]
+    private var ofFilters = FilterTree<ArrivalList<ConsumerID>>()
+    /// The number of filters that the consumers read.
+    private(set) var filterCount = 0
+
+    /// Whether any consumer reads topics, so that the caller must offer it messages.
+    var hasFilters: Bool { filterCount > 0 }
+
+    subscript(id: ConsumerID) -> Consumer? { all[id] }
+
+    subscript(connection: ConnectionID) -> Consumer? { ofConnections[connection] }
+
+    mutating func insert(_ consumer: Consumer) {
+        all[consumer.id] = consumer
+        if let client = consumer.client { ofConnections[client.connection] = consumer }
+    }
+
+    mutating func remove(_ consumer: Consumer) {
+        all[consumer.id] = nil
+        if let client = consumer.client { ofConnections[client.connection] = nil }
+    }
+
+    mutating func add(_ filter: TopicFilter, of id: ConsumerID) {
+        ofFilters.edit(filter) { $0.append(id) }
+        filterCount += 1
+    }
+
+    mutating func remove(_ filter: TopicFilter, of id: ConsumerID) {
+        ofFilters.edit(filter) { $0.remove(id) }
+        filterCount -= 1
+    }
+
+    /// The number of subscriptions that match each topic. Wildcards are counted until `limit` names have been checked.
+    func counts(among topics: Topics, limit: Int) -> [TopicName: UInt64] {
+        var (counts, left): ([TopicName: UInt64], Int) = ([:], limit)
+        for filter in ofFilters.filters {
+            let portion = topics.portion(matching: filter, after: nil, limit: left)
+            let count = UInt64(ofFilters[filter]?.count ?? 0)
+            for name in portion.names { counts[name, default: 0] += count }
+            left -= portion.count
+        }
+        return counts
+    }
+
+    /// The consumers that read a topic, each once.
+    func reading(_ topic: TopicName) -> [Consumer] {
+        guard hasFilters else { return [] }
+        let matches = ofFilters.matches(topic)
+        if matches.count == 1 { return matches[0].value.compactMap { all[$0] } }
+        var seen: Set<ConsumerID> = []
+        return matches.flatMap(\.value).compactMap { seen.insert($0).inserted ? all[$0] : nil }
+    }
+}
+
+extension Topics {
+    /// The next topics that match a filter. An exact name needs no search.
+    func portion(matching filter: TopicFilter, after last: TopicName?, limit: Int) -> TopicNames.Portion {
+        guard let name = filter.exact else { return names.matching(filter, after: last, limit: limit) }
+        return TopicNames.Portion(names: index(of: name) == nil ? [] : [name])
+    }
+}

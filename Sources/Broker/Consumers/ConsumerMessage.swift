@@ -1,0 +1,166 @@
+import Model
+
+/// Identifies an open consumer on its event loop. It is never reused.
+package typealias ConsumerID = UInt64
+
+/// Where an open consumer is in the cluster.
+package struct ConsumerAddress: Hashable, Sendable {
+    let origin: Origin
+    let loop: Int
+    let id: ConsumerID
+}
+
+/// A message between a consumer and the directory of its own node. It is never encoded.
+package enum DirectoryMessage: Sendable {
+    case open(ConsumerKey, OpenRequest)
+    /// Stores the consumer's progress. Answered by `saved`. A consumer has one save in flight at a time.
+    case save(ConsumerKey, ConsumerAddress, ConsumerSnapshot)
+    /// Releases the consumer, or cancels `open`. Values that are nil stay as they are.
+    case close(ConsumerKey, ConsumerAddress, ConsumerSnapshot?, expiry: Duration?, keepsWill: Bool)
+
+    /// Answers `open`. `saved` follows when the new term is replicated.
+    case granted(ConsumerID, generation: UInt64, resuming: ConsumerSnapshot?)
+    /// Reports that a write is replicated, or why `open` or `save` failed.
+    case saved(ConsumerID, Refusal?)
+    /// Tells a consumer to close, because somebody else has opened it.
+    case evicted(ConsumerID)
+
+    package struct OpenRequest: Sendable {
+        let address: ConsumerAddress
+        let account: String
+        let isAdmin: Bool
+        let resumes: Bool
+        let expiry: Duration
+        let will: StoredWill?
+    }
+}
+
+/// A message about consumers that can travel between nodes.
+package enum ConsumerMessage: Sendable {
+    /// Asks a node's directory for its record of a consumer.
+    case inquiry(ConsumerKey, Inquiry, to: Origin)
+    /// Answers an inquiry. `isTaken` means that the asking node must leave the consumer alone.
+    case answer(ConsumerKey, number: UInt64, from: Origin, ConsumerRecord?, isTaken: Bool)
+    /// Tells a new member that its group has started.
+    case admitted(ConsumerID, group: ConsumerKey)
+    /// Gives a message to a group member.
+    case assigned(ConsumerID, group: ConsumerKey, Assignment, Record, isRedelivery: Bool)
+    /// Reports that a member has completed a message, or cannot take it.
+    case returned(Assignment, isCompleted: Bool)
+
+    package struct Inquiry: Sendable {
+        let origin: Origin
+        let number: UInt64
+        /// When the asking node began to open the consumer; nil if it only wants to read the record. Of two concurrent
+        /// attempts to open a consumer, the later one wins.
+        let opensAt: WallTime?
+    }
+
+    /// Identifies a message that a group has given to a member.
+    package struct Assignment: Sendable {
+        let dispatcher: ConsumerAddress
+        let delivery: PendingDelivery.ID
+    }
+}
+
+extension Turn {
+    /// Sends a message to a consumer of this node.
+    mutating func send(_ message: DirectoryMessage, to address: ConsumerAddress) {
+        emit(.peerMessage(.directory(message), to: address.origin.node, loop: address.loop))
+    }
+
+    mutating func send(_ message: DirectoryMessage, toDirectoryOf origin: Origin) {
+        emit(.peerMessage(.directory(message), to: origin.node, loop: ConsumerDirectory.loop))
+    }
+
+    mutating func send(_ message: ConsumerMessage, to address: ConsumerAddress) {
+        emit(.peerMessage(.consumer(message), to: address.origin.node, loop: address.loop))
+    }
+
+    mutating func send(_ message: ConsumerMessage, toDirectoryOf origin: Origin) {
+        emit(.peerMessage(.consumer(message), to: origin.node, loop: ConsumerDirectory.loop))
+    }
+}
+
+// MARK: Encoding
+
+extension ConsumerMessage {
+    func encode(into writer: inout ByteWriter) {
+        switch self {
+        case .inquiry(let key, let inquiry, let peer):
+            writer.u8(0)
+            writer.consumerKey(key)
+            writer.origin(inquiry.origin)
+            writer.varint(inquiry.number)
+            writer.optional(inquiry.opensAt) { $0.u64(UInt64(bitPattern: $1.milliseconds)) }
+            writer.origin(peer)
+        case .answer(let key, let number, let origin, let record, let isTaken):
+            writer.u8(1)
+            writer.consumerKey(key)
+            writer.varint(number)
+            writer.origin(origin)
+            writer.optional(record) { $1.encode(into: &$0) }
+            writer.flag(isTaken)
+        case .admitted(let id, let group):
+            writer.u8(2)
+            writer.varint(id)
+            writer.consumerKey(group)
+        case .assigned(let id, let group, let assignment, let record, let isRedelivery):
+            writer.u8(3)
+            writer.varint(id)
+            writer.consumerKey(group)
+            assignment.encode(into: &writer)
+            writer.flag(isRedelivery)
+            record.encode(into: &writer)
+        case .returned(let assignment, let isCompleted):
+            writer.u8(4)
+            assignment.encode(into: &writer)
+            writer.flag(isCompleted)
+        }
+    }
+
+    init(from reader: inout ByteReader) throws(FormatError) {
+        switch try reader.u8() {
+        case 0:
+            let (key, origin, number) = try (reader.consumerKey(), reader.origin(), reader.varint())
+            let time = try reader.flag() ? WallTime(milliseconds: Int64(bitPattern: reader.u64())) : nil
+            self = .inquiry(key, Inquiry(origin: origin, number: number, opensAt: time), to: try reader.origin())
+        case 1:
+            self = try .answer(
+                reader.consumerKey(), number: reader.varint(), from: reader.origin(),
+                reader.flag() ? ConsumerRecord(from: &reader) : nil, isTaken: reader.flag())
+        case 2: self = try .admitted(reader.varint(), group: reader.consumerKey())
+        case 3:
+            let (id, group, assignment) = try (reader.varint(), reader.consumerKey(), Assignment(from: &reader))
+            let (isRedelivery, record) = try (reader.flag(), Record.decode(from: &reader))
+            self = .assigned(id, group: group, assignment, record, isRedelivery: isRedelivery)
+        case 4: self = try .returned(Assignment(from: &reader), isCompleted: reader.flag())
+        case let kind: throw .invalid("consumer message kind \(kind)")
+        }
+    }
+}
+
+extension ConsumerMessage.Assignment {
+    fileprivate func encode(into writer: inout ByteWriter) {
+        dispatcher.encode(into: &writer)
+        writer.u16(delivery.number)
+        writer.varint(delivery.serial)
+    }
+
+    fileprivate init(from reader: inout ByteReader) throws(FormatError) {
+        dispatcher = try ConsumerAddress(from: &reader)
+        delivery = try PendingDelivery.ID(number: reader.u16(), serial: reader.varint())
+    }
+}
+
+extension ConsumerAddress {
+    func encode(into writer: inout ByteWriter) {
+        writer.origin(origin)
+        writer.varint(UInt64(loop))
+        writer.varint(id)
+    }
+
+    init(from reader: inout ByteReader) throws(FormatError) {
+        (origin, loop, id) = try (reader.origin(), reader.count(upTo: ConnectionAddress.loopLimit), reader.varint())
+    }
+}

@@ -1,0 +1,111 @@
+import Model
+
+/// Everything that a consumer needs to continue on another node. It refers to messages by offset and contains no
+/// payloads.
+struct ConsumerProgress {
+    var subscriptions: [ConsumerSubscription] = []
+    var state: [UInt8] = []
+    /// The ids of the latest sessions that held the consumer.
+    var sessions: [String] = []
+    var lastNumber: UInt16 = 0
+    /// The messages before the cursors that are not acknowledged, in order.
+    var deliveries: [PendingDelivery] = []
+    /// How far the consumer has read. A topic without a cursor starts at its oldest message.
+    var cursors: [TopicName: Cursor] = [:]
+
+    /// - Parameter isFinal: whether the holder sends nothing after this. If not, every delivery may have been sent by
+    ///   the time the record is read.
+    func encoded(isFinal: Bool) -> [UInt8] {
+        var writer = ByteWriter(reservingCapacity: 256 + state.count + 12 * deliveries.count)
+        var partitions = PartitionNumbers()
+        writer.list(subscriptions) { writer, subscription in
+            writer.string(subscription.id.filter.text)
+            writer.optional(subscription.id.group) { $0.string($1) }
+            writer.u8(subscription.guarantee.rawValue)
+            writer.flag(subscription.skipsOwn)
+            writer.run(subscription.options)
+        }
+        writer.run(state)
+        writer.list(sessions) { $0.string($1) }
+        writer.u16(lastNumber)
+        var topic: TopicName?
+        writer.list(deliveries) { writer, delivery in
+            writer.optional(delivery.topic == topic ? nil : delivery.topic) { $0.string($1.text) }
+            topic = delivery.topic
+            partitions.write(delivery.partition, to: &writer)
+            writer.varint(delivery.offset)
+            writer.u8(delivery.guarantee.rawValue)
+            writer.u16(delivery.id.number)
+            writer.flag(delivery.wasSent || !isFinal)
+            writer.flag(delivery.stage != .unconfirmed)
+            writer.run(delivery.tag)
+        }
+        for (topic, cursor) in cursors {
+            guard writer.bytes.count < ConsumerLimits.progressBytes else { break }
+            writer.string(topic.text)
+            writer.list(cursor.offsets) { writer, entry in
+                partitions.write(entry.key, to: &writer)
+                writer.varint(entry.value)
+            }
+        }
+        return writer.bytes
+    }
+}
+
+extension ConsumerProgress {
+    init(_ bytes: [UInt8]) throws(FormatError) {
+        guard !bytes.isEmpty else { return }
+        var reader = ByteReader(bytes)
+        var partitions = PartitionNumbers()
+        for _ in try reader.listIndices() {
+            let id = try ConsumerSubscription.ID(reader.topicFilter(), group: reader.flag() ? reader.string() : nil)
+            subscriptions.append(
+                try ConsumerSubscription(
+                    id, guarantee: reader.enumeration(), skipsOwn: reader.flag(), options: Array(reader.run())))
+        }
+        state = Array(try reader.run())
+        for _ in try reader.listIndices() { sessions.append(try reader.string()) }
+        lastNumber = try reader.u16()
+        for _ in 0..<(try reader.count(upTo: DeliveryWindow.storedLimit)) {
+            guard let topic = try reader.flag() ? reader.topicName() : deliveries.last?.topic else {
+                throw .invalid("topic of a delivery")
+            }
+            var delivery = try PendingDelivery(
+                topic: topic, partition: partitions.read(from: &reader), offset: reader.ordinal(),
+                guarantee: reader.enumeration())
+            delivery.id.number = try reader.u16()
+            delivery.wasSent = try reader.flag()
+            delivery.stage = try reader.flag() ? .released : .unconfirmed
+            delivery.tag = Array(try reader.run())
+            deliveries.append(delivery)
+        }
+        while !reader.isAtEnd {
+            let topic = try reader.topicName()
+            for _ in try reader.listIndices() {
+                try cursors[topic, default: Cursor()].advance(partitions.read(from: &reader), to: reader.ordinal())
+            }
+        }
+    }
+}
+
+/// Writes a partition in full the first time, and as a small number after that.
+private struct PartitionNumbers {
+    private var numbers: [Partition: Int] = [:]
+    private var partitions: [Partition] = []
+
+    mutating func write(_ partition: Partition, to writer: inout ByteWriter) {
+        if let number = numbers[partition] { return writer.varint(UInt64(number)) }
+        writer.varint(UInt64(numbers.count))
+        numbers[partition] = numbers.count
+        writer.origin(partition.origin)
+        writer.varint(UInt64(partition.generation))
+    }
+
+    mutating func read(from reader: inout ByteReader) throws(FormatError) -> Partition {
+        let number = try reader.count(upTo: partitions.count)
+        if number == partitions.count {
+            partitions.append(try Partition(origin: reader.origin(), generation: reader.generation()))
+        }
+        return partitions[number]
+    }
+}

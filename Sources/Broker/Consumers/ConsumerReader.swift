@@ -1,0 +1,147 @@
+import Model
+
+/// How far a consumer has read in each topic.
+///
+/// A consumer takes messages from the live stream while its window has room. Otherwise it falls behind in that topic,
+/// and reads the topic from the log later. It reads one page at a time, and the topics take turns.
+struct ConsumerReader {
+    /// What the running read is for.
+    enum Purpose {
+        case backlog(TopicName)
+        /// The messages of deliveries that were restored from a record.
+        case deliveries([PendingDelivery])
+    }
+
+    private struct Backlog {
+        /// The consumer has read everything up to this local sequence number.
+        var after: UInt64
+        /// Whether the topic's catch-up buffer counts this reader.
+        var isBuffered = false
+    }
+
+    /// Whether cursors are needed for all topics. A consumer that is not stored needs them only where it is behind.
+    private let keepsCursors: Bool
+    private(set) var cursors: [TopicName: Cursor] = [:]
+    private var backlogs: [TopicName: Backlog] = [:]
+    /// The topics to read, in order.
+    private var turns = ArrivalList<TopicName>()
+    /// Topics with a backlog that no member of the group may consume.
+    private var parked = ArrivalList<TopicName>()
+    private var running: (id: ReadID, purpose: Purpose)?
+    /// Until when the consumer waits for messages that its previous node had.
+    private(set) var waitsUntil = MonotonicTime.zero
+
+    init(keepsCursors: Bool) { self.keepsCursors = keepsCursors }
+
+    var isReading: Bool { running != nil }
+
+    var nextTopic: TopicName? { turns.isEmpty ? nil : turns.first { _ in true } }
+
+    func isBehind(in topic: TopicName) -> Bool { !backlogs.isEmpty && backlogs[topic] != nil }
+
+    func hasRead(_ offset: UInt64, of partition: Partition, in topic: TopicName) -> Bool {
+        !cursors.isEmpty && offset <= cursors[topic]?[partition] ?? 0
+    }
+
+    mutating func restore(_ cursors: [TopicName: Cursor], at now: MonotonicTime) {
+        (self.cursors, waitsUntil) = (cursors, now + ConsumerLimits.replicationWait)
+    }
+
+    /// Moves to the end of a topic, unless the consumer is behind in it.
+    mutating func advance(to heads: Cursor, in topic: TopicName) {
+        guard keepsCursors, !isBehind(in: topic) else { return }
+        merge(heads, in: topic)
+    }
+
+    private mutating func merge(_ cursor: Cursor, in topic: TopicName) {
+        for (partition, offset) in cursor.offsets { cursors[topic, default: Cursor()].advance(partition, to: offset) }
+    }
+
+    /// Leaves the live stream just before its latest message.
+    mutating func fallBehind(before item: Sequenced, _ message: Message, heads: Cursor) {
+        merge(heads, in: message.topic)
+        cursors[message.topic]?.rewind(item.record.partition(of: message), before: message.offset)
+        backlogs[message.topic] = Backlog(after: item.sequence - 1)
+        turns.append(message.topic)
+    }
+
+    /// Reads a topic from the log, starting at its cursor.
+    mutating func catchUp(in topic: TopicName) {
+        guard backlogs[topic] == nil else { return }
+        backlogs[topic] = Backlog(after: 0)
+        turns.append(topic)
+    }
+
+    mutating func park(_ topic: TopicName) {
+        if turns.remove(topic) { parked.append(topic) }
+    }
+
+    mutating func unparkAll() {
+        for topic in parked { turns.append(topic) }
+        parked = ArrivalList()
+    }
+
+    /// Returns to the live stream if the rest of the backlog is in memory.
+    ///
+    /// - Returns: the rest of the backlog; nil if the log must be read.
+    mutating func joinLive(_ topic: TopicIndex, _ topics: inout Topics) -> [Sequenced]? {
+        let name = topics[topic].name
+        let (backlog, cursor) = (backlogs[name]!, cursors[name] ?? Cursor())
+        var rest: [Sequenced] = []
+        if backlog.after < topics[topic].lastSequence, !topics[topic].isCovered(by: cursor) {
+            guard backlog.isBuffered, let recent = topics[topic].recent.after(backlog.after),
+                recent.count <= ConsumerLimits.readAhead
+            else { return nil }
+            rest = recent.filter { item in
+                item.record.message.map { $0.offset > cursor[item.record.partition(of: $0)] } ?? false
+            }
+        }
+        endBacklog(of: name, &topics)
+        advance(to: topics[topic].heads, in: name)
+        if !keepsCursors, topics[topic].covers(cursors[name] ?? Cursor()) { cursors[name] = nil }
+        return rest
+    }
+
+    /// Returns how to read the next page of a topic's backlog.
+    mutating func nextPage(of topic: TopicIndex, _ topics: inout Topics) -> TopicRead.Mode {
+        let name = topics[topic].name
+        if !backlogs[name]!.isBuffered { topics.addReader(of: topic) }
+        backlogs[name]!.isBuffered = true
+        turns.remove(name)
+        turns.append(name)
+        return .following(
+            cursor: cursors[name] ?? Cursor(), after: backlogs[name]!.after, through: topics.deliveredThrough)
+    }
+
+    mutating func readStarted(_ id: ReadID, for purpose: Purpose) { running = (id, purpose) }
+
+    /// Returns what a read was for; nil if it is no longer wanted.
+    mutating func readEnded(_ id: ReadID) -> Purpose? {
+        guard running?.id == id else { return nil }
+        return running.take()?.purpose
+    }
+
+    mutating func advance(past page: TopicPage, in topic: TopicName) {
+        merge(page.cursor, in: topic)
+        backlogs[topic]?.after = page.reached
+    }
+
+    /// Forgets a topic that is being deleted, or that no subscription matches any more.
+    mutating func forget(_ topic: TopicName, _ topics: inout Topics) {
+        endBacklog(of: topic, &topics)
+        cursors[topic] = nil
+    }
+
+    mutating func stop(_ topics: inout Topics) {
+        for topic in Array(backlogs.keys) { endBacklog(of: topic, &topics) }
+    }
+
+    /// Returns to the live stream without reading the backlog.
+    mutating func endBacklog(of name: TopicName, _ topics: inout Topics) {
+        guard let backlog = backlogs.removeValue(forKey: name) else { return }
+        if backlog.isBuffered, let topic = topics.index(of: name) { topics.removeReader(of: topic) }
+        if case .backlog(name)? = running?.purpose { running = nil }
+        turns.remove(name)
+        parked.remove(name)
+    }
+}

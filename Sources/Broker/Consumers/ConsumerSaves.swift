@@ -1,0 +1,80 @@
+import Model
+
+/// Decides when a consumer stores its progress. One save is in flight at a time, and the next one covers everything that
+/// has happened in the meantime.
+struct ConsumerSaves {
+    /// What happens when a save is replicated.
+    enum Action {
+        case reply(ConsumerReply, RequestReference)
+        /// Exactly-once deliveries up to this serial can be sent.
+        case send(through: UInt64)
+        case release(PendingDelivery.ID)
+        /// The group has its starting point, so its members can be told.
+        case admitMembers
+    }
+
+    /// How long progress that nobody waits for can remain unsaved, for each 64 KiB of the record.
+    private static let lazyDelay: Duration = .seconds(1)
+    private static let retryDelay: Duration = .seconds(1)
+
+    let isEnabled: Bool
+    private let id: ConsumerID
+    private var dueAt = MonotonicTime.distantFuture
+    private var waiting: [Action] = []
+    /// The actions of the save in flight; nil if there is none.
+    private var inFlight: [Action]?
+    private var lastSize = 0
+    private var earliest = MonotonicTime.zero
+
+    init(of id: ConsumerID, isEnabled: Bool) { (self.id, self.isEnabled) = (id, isEnabled) }
+
+    var isInFlight: Bool { inFlight != nil }
+
+    /// The requests that have not been answered.
+    var requests: [RequestReference] {
+        ((inFlight ?? []) + waiting).compactMap { if case .reply(_, let request) = $0 { request } else { nil } }
+    }
+
+    /// Schedules a save that nobody waits for.
+    mutating func noteProgress(_ turn: inout Turn) {
+        guard isEnabled, dueAt == .distantFuture else { return }
+        schedule(at: turn.now.monotonic + Self.lazyDelay * (1 + lastSize >> 16), &turn)
+    }
+
+    /// Schedules a save for the end of the current batch of inputs.
+    mutating func saveSoon(then action: Action? = nil, _ turn: inout Turn) {
+        if let action { waiting.append(action) }
+        schedule(at: turn.now.monotonic, &turn)
+    }
+
+    mutating func started(size: Int, through serial: UInt64) {
+        (inFlight, waiting, dueAt, lastSize) = (waiting + [.send(through: serial)], [], .distantFuture, size)
+    }
+
+    /// Returns the actions of the save that is now replicated.
+    mutating func succeeded(_ turn: inout Turn) -> [Action] {
+        turn.schedule(.consumer(id, .save), at: dueAt)
+        return inFlight.take() ?? []
+    }
+
+    /// Schedules another attempt. Returns the requests to refuse.
+    mutating func failed(_ turn: inout Turn) -> [RequestReference] {
+        var (refused, kept): ([RequestReference], [Action]) = ([], [])
+        for action in inFlight.take() ?? [] {
+            switch action {
+            case .reply(_, let request): refused.append(request)
+            case .release, .admitMembers: kept.append(action)
+            case .send: break
+            }
+        }
+        (waiting, dueAt, earliest) = (kept + waiting, .distantFuture, turn.now.monotonic + Self.retryDelay)
+        schedule(at: earliest, &turn)
+        return refused
+    }
+
+    private mutating func schedule(at time: MonotonicTime, _ turn: inout Turn) {
+        guard max(time, earliest) < dueAt else { return }
+        dueAt = max(time, earliest)
+        if inFlight == nil { turn.schedule(.consumer(id, .save), at: dueAt) }
+    }
+}

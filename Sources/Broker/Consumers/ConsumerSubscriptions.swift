@@ -1,0 +1,114 @@
+import Model
+
+/// The subscriptions of a consumer.
+struct ConsumerSubscriptions {
+    typealias ID = ConsumerSubscription.ID
+
+    private var all: [ID: ConsumerSubscription] = [:]
+    private var wildcards = SessionWildcards()
+    /// Subscriptions whose starting point is not known yet. They are not stored.
+    private var starting: Set<ID> = []
+    /// Why subscriptions failed to start, until the reply is sent.
+    private var failures: [ID: Refusal] = [:]
+    /// The filters whose memory topics the other nodes forward for this consumer.
+    private var interests: Set<TopicFilter> = []
+    /// The presence entry of each subscription to a group.
+    private(set) var memberships: [ID: PresenceKey] = [:]
+    private var bytes = 0
+    private var exactlyOnceCount = 0
+    /// The last result of ``matching(_:)``. Consecutive messages often have the same topic.
+    private var lastMatch: (topic: TopicName, subscriptions: [ConsumerSubscription])?
+
+    var count: Int { all.count }
+
+    var ids: some Collection<ID> { all.keys }
+
+    var hasExactlyOnce: Bool { exactlyOnceCount > 0 }
+
+    /// The subscriptions to store, sorted.
+    var started: [ConsumerSubscription] {
+        all.values.filter { !starting.contains($0.id) }
+            .sorted { ($0.id.filter, $0.id.group ?? "") < ($1.id.filter, $1.id.group ?? "") }
+    }
+
+    subscript(id: ID) -> ConsumerSubscription? { all[id] }
+
+    /// The subscription to a group.
+    subscript(group: ConsumerKey) -> ConsumerSubscription? {
+        guard case .group(let filter, let name) = group else { return nil }
+        return all[ID(filter, group: String(decoding: name, as: UTF8.self))]
+    }
+
+    /// The subscriptions outside groups that match a topic.
+    mutating func matching(_ topic: TopicName) -> [ConsumerSubscription] {
+        if let lastMatch, lastMatch.topic == topic { return lastMatch.subscriptions }
+        let found = ([TopicFilter(topic)] + wildcards.matching(topic)).compactMap { all[ID($0)] }
+        lastMatch = (topic, found)
+        return found
+    }
+
+    /// Why there is no room for a subscription; nil if there is.
+    func refusal(of subscription: ConsumerSubscription, limit: Int, isStored: Bool) -> Refusal? {
+        let id = subscription.id
+        guard subscription.options.count <= ConsumerLimits.optionBytes else {
+            return .invalidMessage("a subscription's options may have at most \(ConsumerLimits.optionBytes) bytes")
+        }
+        if isStored, bytes + subscription.size - (all[id]?.size ?? 0) > ConsumerLimits.subscriptionBytes {
+            return .subscriptionLimit(count)
+        }
+        guard all[id] == nil else { return nil }
+        let hasRoom =
+            id.group == nil
+            ? id.filter.exact != nil || wildcards.hasRoom(for: id.filter)
+            : memberships.count < ConsumerLimits.groupsPerConsumer
+        return hasRoom && count < limit ? nil : .subscriptionLimit(min(count, limit))
+    }
+
+    /// Adds or replaces a subscription. Returns whether it is new.
+    mutating func insert(_ subscription: ConsumerSubscription) -> Bool {
+        let id = subscription.id
+        account(for: subscription, times: 1)
+        if let replaced = all.updateValue(subscription, forKey: id) {
+            account(for: replaced, times: -1)
+            return false
+        }
+        if id.group == nil, id.filter.exact == nil { wildcards.insert(id.filter) }
+        starting.insert(id)
+        return true
+    }
+
+    /// Removes a subscription. Returns what the caller must withdraw for it; nil if it did not exist.
+    mutating func remove(_ id: ID) -> (holdsInterest: Bool, membership: PresenceKey?)? {
+        guard let removed = all.removeValue(forKey: id) else { return nil }
+        account(for: removed, times: -1)
+        if id.group == nil, id.filter.exact == nil { wildcards.remove(id.filter) }
+        starting.remove(id)
+        return (id.group == nil && interests.remove(id.filter) != nil, memberships.removeValue(forKey: id))
+    }
+
+    private mutating func account(for subscription: ConsumerSubscription, times factor: Int) {
+        bytes += factor * subscription.size
+        if subscription.guarantee == .exactlyOnce { exactlyOnceCount += factor }
+        lastMatch = nil
+    }
+
+    /// Returns whether the interest is new.
+    mutating func addInterest(_ filter: TopicFilter) -> Bool { interests.insert(filter).inserted }
+
+    func holdsInterest(_ filter: TopicFilter) -> Bool { interests.contains(filter) }
+
+    mutating func setMembership(_ key: PresenceKey, of id: ID) { memberships[id] = key }
+
+    func isStarting(_ id: ID) -> Bool { starting.contains(id) }
+
+    mutating func markStarted(_ id: ID) { starting.remove(id) }
+
+    mutating func noteFailure(_ refusal: Refusal, of id: ID) { failures[id] = refusal }
+
+    mutating func takeFailure(of id: ID) -> Refusal? { failures.removeValue(forKey: id) }
+}
+
+extension ConsumerSubscription {
+    /// The approximate size in a record, in bytes.
+    fileprivate var size: Int { id.filter.text.utf8.count + (id.group?.utf8.count ?? 0) + options.count + 8 }
+}

@@ -1,0 +1,185 @@
+import DequeModule
+import Model
+
+/// The messages that a consumer has read and its client has not acknowledged. Each has a 16-bit number that stays the
+/// same until then. Messages are sent in the order in which they were added.
+struct DeliveryWindow {
+    /// How many deliveries a record contains. This covers all that come from subscriptions.
+    static let storedLimit = ConsumerLimits.window + 2 * ConsumerLimits.readAhead
+
+    /// The maximum number of deliveries in flight.
+    let size: Int
+    private var deliveries: [UInt16: PendingDelivery] = [:]
+    /// The numbers of the deliveries that are not in flight, in order.
+    private var queue = Deque<UInt16>()
+    private var last = PendingDelivery.ID()
+    private var bytes = 0
+    /// The numbers of all deliveries up to this serial are replicated.
+    private(set) var savedThrough: UInt64 = 0
+    /// A lower bound on the deadlines of the deliveries in flight.
+    private(set) var nextTimeout = MonotonicTime.distantFuture
+
+    init(size: Int) { self.size = min(max(1, size), ConsumerLimits.window) }
+
+    var lastNumber: UInt16 { last.number }
+
+    /// The delivery to send next.
+    var next: PendingDelivery? { queue.first.flatMap { deliveries[$0] } }
+
+    var hasQueued: Bool { !queue.isEmpty }
+
+    /// Whether another delivery may be in flight.
+    var isOpen: Bool { deliveries.count - queue.count < size }
+
+    /// How many more messages the consumer may read. It is negative after a page has exceeded the limit.
+    var room: Int {
+        let room = size + ConsumerLimits.readAhead - deliveries.count
+        return bytes < ConsumerLimits.windowBytes ? room : min(0, room)
+    }
+
+    /// Whether there is room for a message from the protocol or from a group.
+    var acceptsEnqueued: Bool {
+        deliveries.count < ConsumerLimits.enqueued.count && bytes < ConsumerLimits.enqueued.bytes
+    }
+
+    subscript(number: UInt16) -> PendingDelivery? { deliveries[number] }
+
+    func contains(_ id: PendingDelivery.ID) -> Bool { deliveries[id.number]?.id == id }
+
+    /// Queues a delivery under the next free number.
+    mutating func append(_ delivery: PendingDelivery) {
+        repeat { last.number &+= 1 } while last.number == 0 || deliveries[last.number] != nil
+        insert(delivery, as: last.number)
+    }
+
+    private mutating func insert(_ delivery: PendingDelivery, as number: UInt16) {
+        var delivery = delivery
+        last.serial += 1
+        delivery.id = PendingDelivery.ID(number: number, serial: last.serial)
+        deliveries[number] = delivery
+        queue.append(number)
+        bytes += delivery.size
+    }
+
+    /// Marks ``next`` as in flight.
+    mutating func markNextSent(until deadline: MonotonicTime, to member: String? = nil) {
+        deliveries[queue.removeFirst()]!.markSent(until: deadline, to: member)
+        nextTimeout = min(nextTimeout, deadline)
+    }
+
+    @discardableResult
+    mutating func remove(_ number: UInt16) -> PendingDelivery? {
+        guard let delivery = deliveries.removeValue(forKey: number) else { return nil }
+        if delivery.deadline == nil, let index = queue.firstIndex(of: number) { queue.remove(at: index) }
+        bytes -= delivery.size
+        return delivery
+    }
+
+    mutating func setStage(_ stage: PendingDelivery.Stage, of number: UInt16) { deliveries[number]?.stage = stage }
+
+    /// Puts a delivery that is in flight back into the queue, at its original place.
+    mutating func requeue(_ number: UInt16) {
+        guard let delivery = deliveries[number], delivery.deadline != nil else { return }
+        deliveries[number]!.deadline = nil
+        deliveries[number]!.member = nil
+        queue.insert(number, at: queue.firstIndex { deliveries[$0]!.id.serial > delivery.id.serial } ?? queue.count)
+    }
+
+    /// The deliveries in flight that meet a condition. The newest comes first, which makes requeuing them cheap.
+    func inFlight(where isIncluded: (PendingDelivery) -> Bool) -> [PendingDelivery] {
+        deliveries.values.filter { $0.deadline != nil && isIncluded($0) }.sorted { $0.id.serial > $1.id.serial }
+    }
+
+    /// Returns the deliveries whose deadline has passed. The caller must requeue or remove them.
+    mutating func takeOverdue(at now: MonotonicTime) -> [PendingDelivery] {
+        nextTimeout = deliveries.values.lazy.compactMap(\.deadline).filter { $0 > now }.min() ?? .distantFuture
+        return inFlight { $0.deadline! <= now }
+    }
+
+    // MARK: Saving and resuming
+
+    /// The deliveries to store, in order. A group stores its own.
+    var stored: [PendingDelivery] {
+        let sent = inFlight { $0.assignment == nil }.reversed()
+        let queued = queue.lazy.map { deliveries[$0]! }.filter { $0.assignment == nil }
+        return (sent + Array(queued.prefix(Self.storedLimit - sent.count))).sorted { $0.id.serial < $1.id.serial }
+    }
+
+    mutating func markSaved(through serial: UInt64) { savedThrough = max(savedThrough, serial) }
+
+    /// Queues stored deliveries under their old numbers. Their messages must be loaded before they can be sent.
+    mutating func restore(_ stored: [PendingDelivery], lastNumber: UInt16) {
+        for delivery in stored where deliveries[delivery.id.number] == nil { insert(delivery, as: delivery.id.number) }
+        (last.number, savedThrough) = (lastNumber, last.serial)
+    }
+
+    /// The first queued deliveries whose messages can be loaded in one read with that of `first`.
+    func unloaded(like first: PendingDelivery) -> [PendingDelivery] {
+        queue.prefix(ConsumerLimits.readAhead).map { deliveries[$0]! }
+            .filter { $0.needsMessage && $0.partition == first.partition && $0.topic == first.topic }
+            .filter { $0.offset >= first.offset }
+    }
+
+    mutating func load(_ item: Sequenced, for subscriptions: [ConsumerSubscription], into number: UInt16) {
+        deliveries[number]!.item = item
+        deliveries[number]!.subscriptions = subscriptions
+        bytes += item.record.payloadCount
+    }
+}
+
+/// A message in a consumer's window.
+struct PendingDelivery {
+    struct ID: Equatable {
+        var number: UInt16 = 0
+        /// Counts the deliveries of a window. Unlike the number, it is never reused.
+        var serial: UInt64 = 0
+    }
+
+    /// The progress of an exactly-once delivery. Other deliveries remain `unconfirmed`.
+    enum Stage {
+        case unconfirmed
+        /// The client has confirmed the receipt.
+        case received
+        /// The confirmation is replicated, so no node will send the message again.
+        case released
+    }
+
+    var id = ID()
+    let topic: TopicName
+    let partition: Partition
+    let offset: UInt64
+    let guarantee: DeliveryGuarantee
+    /// nil after a resume, until the message has been read from the log.
+    var item: Sequenced?
+    var subscriptions: [ConsumerSubscription] = []
+    var tag: [UInt8] = []
+    var stage = Stage.unconfirmed
+    /// Whether the message may have been sent.
+    var wasSent = false
+    /// When the delivery times out; nil unless it is in flight.
+    fileprivate(set) var deadline: MonotonicTime?
+    /// In a group's window: the member that has the message.
+    fileprivate(set) var member: String?
+    /// In a member's window: where to report that the message is complete.
+    var assignment: ConsumerMessage.Assignment?
+
+    init(topic: TopicName, partition: Partition, offset: UInt64, guarantee: DeliveryGuarantee) {
+        (self.topic, self.partition, self.offset, self.guarantee) = (topic, partition, offset, guarantee)
+    }
+
+    init(_ item: Sequenced, _ message: Message, _ guarantee: DeliveryGuarantee, for matches: [ConsumerSubscription]) {
+        self.init(
+            topic: message.topic, partition: item.record.partition(of: message), offset: message.offset,
+            guarantee: guarantee)
+        self.item = item
+        subscriptions = matches
+    }
+
+    var needsMessage: Bool { item == nil && stage == .unconfirmed }
+
+    fileprivate var size: Int { item?.record.payloadCount ?? 0 }
+
+    fileprivate mutating func markSent(until deadline: MonotonicTime, to member: String?) {
+        (wasSent, self.deadline, self.member) = (true, deadline, member)
+    }
+}

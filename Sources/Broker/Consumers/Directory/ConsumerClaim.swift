@@ -1,0 +1,59 @@
+import Model
+
+/// One attempt to collect a consumer's newest record from all reachable nodes.
+///
+/// A node does this before it opens a consumer, and before it cleans up after a node that has failed. Every
+/// acknowledged write is on a majority, so the answers of a majority contain it.
+struct ConsumerClaim {
+    /// How often a claim asks the nodes that it could not ask before.
+    static let retry: Duration = .milliseconds(250)
+    /// How long a claim waits for a node that appears reachable.
+    private static let patience: Duration = .seconds(3)
+    /// How long a claim waits for a majority. It then fails.
+    private static let timeout: Duration = .seconds(5)
+
+    /// nil if the node only cleans up.
+    let request: DirectoryMessage.OpenRequest?
+    let inquiry: ConsumerMessage.Inquiry
+    private let begin: MonotonicTime
+    private var awaited: Set<Origin> = []
+    private var answered: Set<NodeID> = []
+    private(set) var newest: ConsumerRecord?
+
+    init(for request: DirectoryMessage.OpenRequest?, origin: Origin, _ turn: inout Turn) {
+        self.request = request
+        inquiry = .init(origin: origin, number: turn.nextNumber(), opensAt: request == nil ? nil : turn.now.wall)
+        begin = turn.now.monotonic
+    }
+
+    /// Asks the reachable nodes that were not asked yet, and stops waiting for the unreachable ones.
+    mutating func ask(_ peers: Peers, about key: ConsumerKey, _ turn: inout Turn) {
+        let open = peers.runs.filter {
+            $0.node != inquiry.origin.node && peers.reaches($0.node) && !answered.contains($0.node)
+        }
+        for peer in open.subtracting(awaited).sorted() {
+            turn.send(.inquiry(key, inquiry, to: peer), toDirectoryOf: peer)
+        }
+        awaited = open
+    }
+
+    mutating func add(_ record: ConsumerRecord?, from origin: Origin) {
+        awaited.remove(origin)
+        answered.insert(origin.node)
+        if let record, newest.map({ $0.version < record.version }) ?? true { newest = record }
+    }
+
+    mutating func inquiryLost(to peer: Origin) { awaited.remove(peer) }
+
+    func awaitsAnswers(at now: MonotonicTime) -> Bool { !awaited.isEmpty && now < begin + Self.patience }
+
+    func hasMajority(of members: Int) -> Bool { answered.count > members / 2 }
+
+    func isOverdue(at now: MonotonicTime) -> Bool { now >= begin + Self.timeout }
+
+    /// Whether this claim wins against a concurrent claim of another node. Both nodes reach the same result.
+    func beats(_ other: ConsumerMessage.Inquiry) -> Bool {
+        let never = WallTime(milliseconds: .min)
+        return (inquiry.opensAt ?? never, inquiry.origin) > (other.opensAt ?? never, other.origin)
+    }
+}

@@ -1,0 +1,349 @@
+import Model
+
+/// Decides who holds each consumer, stores the consumers' records, and publishes their wills. One event loop of each
+/// node runs the directory.
+///
+/// To open a consumer, the directory asks all reachable nodes for it (``ConsumerClaim``). A node that holds the consumer
+/// evicts its holder first, and answers with the holder's final record.
+struct ConsumerDirectory {
+    /// The event loop that runs the directory.
+    static let loop = 0
+    /// The minimum time for which the record of an ended consumer is kept.
+    private static let endedGrace: Duration = .seconds(30)
+    /// The number of terms per millisecond. A node that cleans up adds 1 to the term, so any new holder outranks it.
+    private static let termStep: UInt64 = 256
+    /// How many inquiries can wait for one consumer. Further inquiries are answered as taken.
+    private static let inquiryLimit = 64
+
+    private let settings: ShardSettings
+    private let ledger: any Ledger
+    private var table: ConsumerTable
+    private var loader: ConsumerTableLoader
+    private var peers = Peers()
+    private var holders: [ConsumerKey: Holder] = [:]
+    private var claims: [ConsumerKey: ConsumerClaim] = [:]
+    /// Inquiries of other nodes that wait for a holder to close, or for the table to load.
+    private var inquiries: [ConsumerKey: [ConsumerMessage.Inquiry]] = [:]
+    private var groupsWithMembers: Set<ConsumerKey> = []
+    private var reviews = ReviewQueue()
+    /// Writes whose holders must be told when they are replicated.
+    private var writes: [(holder: ConsumerAddress, sequence: UInt64)] = []
+
+    private struct Holder {
+        let address: ConsumerAddress
+        let isAdmin: Bool
+        /// The consumer's latest record. Its status is `ended` if the consumer needs no storage.
+        var record: ConsumerRecord
+    }
+
+    init(settings: ShardSettings, ledger: any Ledger) {
+        self.settings = settings
+        self.ledger = ledger
+        table = ConsumerTable(settings: settings, ledger: ledger)
+        loader = ConsumerTableLoader(settings: settings)
+    }
+
+    /// Ends the handling of an input. Returns the writes that the shard must report when they are replicated.
+    mutating func finishInput(_ turn: inout Turn) -> [(holder: ConsumerAddress, sequence: UInt64)] {
+        reviewChanges(&turn)
+        defer { writes = [] }
+        return writes
+    }
+
+    private mutating func reviewChanges(_ turn: inout Turn) {
+        for key in table.takeChanged() {
+            guard let holder = holders[key] else {
+                reviews.append(key, &turn)
+                continue
+            }
+            // Another node has opened or closed the consumer while it could not reach this node.
+            if isSuperseded(holder) { turn.send(.evicted(holder.address.id), to: holder.address) }
+        }
+    }
+
+    // MARK: The table
+
+    /// Reads the table from the log. Nothing is opened until that is done.
+    mutating func load(_ topics: Topics, _ turn: inout Turn) {
+        reviews.postponeTakeovers(until: turn.now.monotonic + settings.firstTakeover)
+        loader = ConsumerTableLoader(settings: settings)
+        loader.readNext(topics, &turn)
+        if loader.isFinished { resumeAfterLoading(&turn) }
+    }
+
+    mutating func page(_ result: Result<TopicPage, Refusal>, _ topics: Topics, _ turn: inout Turn) {
+        guard case .success(let page) = result else {
+            return turn.schedule(.directory(.load), at: turn.now.monotonic + settings.groupRetry)
+        }
+        for item in page.messages { merge(item, &turn) }
+        loader.advance(past: page, topics, &turn)
+        if loader.isFinished { resumeAfterLoading(&turn) }
+    }
+
+    private mutating func resumeAfterLoading(_ turn: inout Turn) {
+        for key in Set(claims.keys).union(inquiries.keys) { proceed(key, &turn) }
+        for key in table.keys { reviews.append(key, &turn) }
+    }
+
+    /// Applies a message of `$consumers`.
+    mutating func merge(_ item: Sequenced, _ turn: inout Turn) {
+        guard !item.isSilent, item.record.origin != ledger.origin, let message = item.record.message,
+            let row = message.key, loader.isNewest(item.record, of: row)
+        else { return }
+        table.merge(row: row, value: message.payload)
+        reviewChanges(&turn)
+        // Merging can write a row. The shard delivers it after the next round of reviews.
+        reviews.wakeSoon(&turn)
+    }
+
+    /// Forgets all records, because an admin has deleted the table.
+    mutating func tableDeleted() { table = ConsumerTable(settings: settings, ledger: ledger) }
+
+    // MARK: Holders
+
+    mutating func open(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ turn: inout Turn) {
+        abandonClaim(key, &turn)
+        if let holder = holders[key] { turn.send(.evicted(holder.address.id), to: holder.address) }
+        claims[key] = ConsumerClaim(for: request, origin: ledger.origin, &turn)
+        retryClaim(key, &turn)
+    }
+
+    mutating func save(_ key: ConsumerKey, _ address: ConsumerAddress, _ snapshot: ConsumerSnapshot, _ turn: inout Turn)
+    {
+        guard var holder = holders[key], holder.address == address, !isSuperseded(holder) else { return }
+        holder.record.snapshot = snapshot
+        holder.record.version.revision += 1
+        do throws(Refusal) {
+            writes.append((address, try store(holder)))
+            holders[key] = holder
+        } catch {
+            turn.send(.saved(address.id, error), to: address)
+        }
+    }
+
+    mutating func close(
+        _ key: ConsumerKey, _ address: ConsumerAddress, _ snapshot: ConsumerSnapshot?, expiry: Duration?,
+        keepsWill: Bool, _ turn: inout Turn
+    ) {
+        if claims[key]?.request?.address == address { endClaim(key, &turn) }
+        guard let holder = holders[key], holder.address == address else { return }
+        holders[key] = nil
+        if holder.record.status == .held, !isSuperseded(holder) {
+            var record = holder.record
+            if let snapshot { record.snapshot = snapshot }
+            if table.refusal(of: record, isAdmin: holder.isAdmin) != nil { record = holder.record }
+            if let expiry, record.expiry > .zero { record.expiry = expiry }
+            if !keepsWill { record.will = nil }
+            cleanUp(record, &turn)
+        }
+        if table[key] != nil { reviews.append(key, &turn) }
+        proceed(key, &turn)
+    }
+
+    private func isSuperseded(_ holder: Holder) -> Bool {
+        table[holder.record.key].map { $0.version > holder.record.version } ?? false
+    }
+
+    private mutating func store(_ holder: Holder) throws(Refusal) -> UInt64 {
+        if let refusal = table.refusal(of: holder.record, isAdmin: holder.isAdmin) { throw refusal }
+        return try table.write(holder.record).get()
+    }
+
+    // MARK: Claims
+
+    mutating func retryClaim(_ key: ConsumerKey, _ turn: inout Turn) {
+        claims[key]?.ask(peers, about: key, &turn)
+        proceed(key, &turn)
+        if claims[key] != nil { turn.schedule(.directory(.claim(key)), at: turn.now.monotonic + ConsumerClaim.retry) }
+    }
+
+    /// Handles the inquiry of another node.
+    mutating func inquired(_ key: ConsumerKey, _ inquiry: ConsumerMessage.Inquiry, _ turn: inout Turn) {
+        // A node that has just started may not know that the consumer's node is alive.
+        let isCaredFor = holders[key] != nil || table[key].map { peers.runs.contains($0.version.writer) } == true
+        if claims[key]?.beats(inquiry) == true || (inquiry.opensAt == nil && isCaredFor)
+            || inquiries[key, default: []].count >= Self.inquiryLimit
+        {
+            return answer(inquiry, about: key, isTaken: true, &turn)
+        }
+        abandonClaim(key, &turn)
+        if let holder = holders[key] { turn.send(.evicted(holder.address.id), to: holder.address) }
+        inquiries[key, default: []].append(inquiry)
+        proceed(key, &turn)
+    }
+
+    private func answer(_ inquiry: ConsumerMessage.Inquiry, about key: ConsumerKey, isTaken: Bool, _ turn: inout Turn) {
+        turn.send(
+            .answer(key, number: inquiry.number, from: ledger.origin, isTaken ? nil : table[key], isTaken: isTaken),
+            toDirectoryOf: inquiry.origin)
+    }
+
+    mutating func answered(
+        _ key: ConsumerKey, number: UInt64, by peer: Origin, _ record: ConsumerRecord?, isTaken: Bool,
+        _ turn: inout Turn
+    ) {
+        guard claims[key]?.inquiry.number == number else { return }
+        if isTaken { return abandonClaim(key, &turn) }
+        claims[key]!.add(record, from: peer)
+        proceed(key, &turn)
+    }
+
+    mutating func inquiryLost(_ key: ConsumerKey, number: UInt64, to peer: Origin, _ turn: inout Turn) {
+        guard claims[key]?.inquiry.number == number else { return }
+        claims[key]!.inquiryLost(to: peer)
+        proceed(key, &turn)
+    }
+
+    /// Answers the waiting inquiries and completes this node's claim, once no connection of this node holds the
+    /// consumer.
+    private mutating func proceed(_ key: ConsumerKey, _ turn: inout Turn) {
+        guard loader.isFinished, holders[key] == nil else { return }
+        for inquiry in inquiries.removeValue(forKey: key) ?? [] { answer(inquiry, about: key, isTaken: false, &turn) }
+        guard var claim = claims[key], !claim.awaitsAnswers(at: turn.now.monotonic) else { return }
+        claim.add(table[key], from: ledger.origin)
+        let hasMajority = claim.hasMajority(of: ledger.memberCount)
+        let isStored = claim.newest.map { $0.status != .ended && $0.expiry > .zero } ?? false
+        // A consumer that neither reads nor stores a position can open on any side of a network partition.
+        let needsMajority = claim.request.map { $0.expiry > .zero || ($0.resumes && isStored) } ?? true
+        guard hasMajority || !needsMajority else {
+            guard claim.isOverdue(at: turn.now.monotonic) else { return }
+            return abandonClaim(key, because: "this node cannot reach a majority of the cluster: try another", &turn)
+        }
+        endClaim(key, &turn)
+        if let request = claim.request {
+            do throws(Refusal) {
+                try grant(key, request, after: claim.newest, awaitsReplicas: hasMajority, &turn)
+            } catch {
+                turn.send(.saved(request.address.id, error), to: request.address)
+            }
+        } else if let record = claim.newest, record.version == table[key]?.version {
+            cleanUp(record, &turn)
+        }
+    }
+
+    private mutating func grant(
+        _ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, after newest: ConsumerRecord?,
+        awaitsReplicas: Bool, _ turn: inout Turn
+    ) throws(Refusal) {
+        let (now, address) = (turn.now.wall, request.address)
+        var previous = newest
+        if !request.resumes { previous?.expiry = .zero }
+        if previous != nil { try applyDeadlines(to: &previous!, at: now) }
+        if previous?.status == .ended { previous = nil }
+        // The clock keeps terms increasing after the last record of a name has been cleared.
+        let term = max(UInt64(clamping: now.milliseconds) &* Self.termStep, (newest?.version.term ?? 0) + Self.termStep)
+        var record = ConsumerRecord(
+            key: key, account: request.account, version: .init(term: term, writer: ledger.origin),
+            generation: previous?.generation ?? term,
+            status: request.expiry > .zero || request.will != nil ? .held : .ended, since: now, expiry: request.expiry,
+            will: request.will)
+        if request.expiry > .zero, let previous { record.snapshot = previous.snapshot }
+        let holder = Holder(address: address, isAdmin: request.isAdmin, record: record)
+        let sequence = record.status == .held || (newest?.status ?? .ended) != .ended ? try store(holder) : nil
+        holders[key] = holder
+        turn.send(.granted(address.id, generation: record.generation, resuming: previous?.snapshot), to: address)
+        guard let sequence, awaitsReplicas else { return turn.send(.saved(address.id, nil), to: address) }
+        writes.append((address, sequence))
+    }
+
+    private mutating func abandonClaim(
+        _ key: ConsumerKey, because reason: String = "another connection is opening the same consumer",
+        _ turn: inout Turn
+    ) {
+        if let address = claims[key]?.request?.address {
+            turn.send(.saved(address.id, .unavailable(reason)), to: address)
+        }
+        endClaim(key, &turn)
+    }
+
+    private mutating func endClaim(_ key: ConsumerKey, _ turn: inout Turn) {
+        guard claims.removeValue(forKey: key) != nil else { return }
+        turn.cancel(.directory(.claim(key)))
+        if table[key] != nil { reviews.schedule(key, after: settings.groupRetry, &turn) }
+    }
+
+    // MARK: Wills and expiry
+
+    mutating func peersChanged(_ peers: Peers, _ turn: inout Turn) {
+        defer { self.peers = peers }
+        guard peers.runs != self.peers.runs else { return }
+        reviews.postponeTakeovers(until: turn.now.monotonic + settings.takeoverDelay)
+        for key in table.keys { reviews.append(key, &turn) }
+    }
+
+    mutating func setHasMembers(_ hasMembers: Bool, group: ConsumerKey, _ turn: inout Turn) {
+        if hasMembers { groupsWithMembers.insert(group) } else { groupsWithMembers.remove(group) }
+        reviews.append(group, &turn)
+    }
+
+    /// Reviews some of the consumers that have changed or have reached a deadline.
+    mutating func reviewsAreDue(_ turn: inout Turn) {
+        for key in reviews.takeDue(&turn) where loader.isFinished && holders[key] == nil && claims[key] == nil {
+            review(key, &turn)
+        }
+    }
+
+    private mutating func review(_ key: ConsumerKey, _ turn: inout Turn) {
+        let now = turn.now.wall
+        if let time = table.clearingTime(of: key, grace: Self.endedGrace) {
+            guard time <= now else { return reviews.schedule(key, after: time - now, &turn) }
+            if !table.clear(key) { reviews.schedule(key, after: settings.groupRetry, &turn) }
+            return
+        }
+        guard let record = table[key], let time = nextDeadline(of: record, at: now) else { return }
+        let writer = record.version.writer
+        // The live node with the lowest id cleans up after ended runs.
+        guard writer == ledger.origin || peers.runs.allSatisfy({ $0 != writer && $0 >= ledger.origin }) else { return }
+        guard time <= now else { return reviews.schedule(key, after: time - now, &turn) }
+        if writer == ledger.origin { return cleanUp(record, &turn) }
+        guard reviews.allowsTakeover(of: key, runningClaims: claims.count, &turn) else { return }
+        claims[key] = ConsumerClaim(for: nil, origin: ledger.origin, &turn)
+        retryClaim(key, &turn)
+    }
+
+    /// When the record of a consumer without a holder must change next; nil for never.
+    private func nextDeadline(of record: ConsumerRecord, at now: WallTime) -> WallTime? {
+        guard record.status != .ended else { return nil }
+        if record.key.isGroup { return isInUse(record.key) ? nil : now }
+        return record.status == .held ? now : record.since + min(record.expiry, record.will?.delay ?? record.expiry)
+    }
+
+    private func isInUse(_ group: ConsumerKey) -> Bool {
+        groupsWithMembers.contains(group) || table.isReferenced(group)
+    }
+
+    /// Applies the deadlines of a consumer that has no holder, and stores the result.
+    private mutating func cleanUp(_ record: ConsumerRecord, _ turn: inout Turn) {
+        var record = record
+        if record.version.writer == ledger.origin {
+            record.version.revision += 1
+        } else {
+            record.version = ConsumerRecord.Version(term: record.version.term + 1, writer: ledger.origin)
+        }
+        do throws(Refusal) {
+            try applyDeadlines(to: &record, at: turn.now.wall)
+            if record.key.isGroup, !isInUse(record.key) { record.end(at: turn.now.wall) }
+            _ = try table.write(record).get()
+        } catch {
+            reviews.schedule(record.key, after: settings.groupRetry, &turn)
+        }
+    }
+
+    /// Releases a consumer, publishes its will if that is due, and ends the consumer if it has expired.
+    private func applyDeadlines(to record: inout ConsumerRecord, at now: WallTime) throws(Refusal) {
+        record.release(at: now)
+        let absence = max(.zero, now - record.since)
+        if let will = record.will, absence >= min(will.delay, record.expiry) {
+            try will.publish(to: ledger)
+            record.will = nil
+        }
+        if absence >= record.expiry { record.end(at: now) }
+    }
+}
+
+/// A timer of the directory.
+enum DirectoryDeadline: Hashable {
+    case load
+    case claim(ConsumerKey)
+    case reviews
+}

@@ -1,0 +1,182 @@
+import JSON
+import Model
+
+/// Identifies a consumer in the cluster. Names are compared as bytes, because names that only look equal are different.
+package enum ConsumerKey: Hashable, Sendable {
+    /// A consumer that one connection holds at a time.
+    case exclusive(user: [UInt8], name: [UInt8])
+    /// The consumer that reads a filter on behalf of a group, and dispatches the messages to the group's members.
+    case group(TopicFilter, name: [UInt8])
+
+    /// The key of a subscription's group; nil if it has none.
+    init?(groupOf id: ConsumerSubscription.ID) {
+        guard let name = id.group else { return nil }
+        self = .group(id.filter, name: Array(name.utf8))
+    }
+
+    var isGroup: Bool { if case .group = self { true } else { false } }
+}
+
+/// The stored form of a consumer. The record with the highest version is the current one.
+package struct ConsumerRecord: Sendable {
+    /// Orders the records of a consumer. Each holder has a higher term than all before it, so a late write of an
+    /// earlier holder has no effect.
+    struct Version: Comparable {
+        var term: UInt64
+        var writer: Origin
+        var revision: UInt64 = 0
+
+        static func < (left: Version, right: Version) -> Bool {
+            (left.term, left.writer, left.revision) < (right.term, right.writer, right.revision)
+        }
+    }
+
+    enum Status: UInt8 {
+        /// A connection on the writer's node holds the consumer.
+        case held
+        case released
+        /// The consumer has expired or was discarded. The record only hides older ones.
+        case ended
+    }
+
+    let key: ConsumerKey
+    /// The user towards whose limits the consumer counts.
+    let account: String
+    var version: Version
+    /// The term in which the consumer was created.
+    let generation: UInt64
+    var status: Status
+    /// When the consumer got its status.
+    var since: WallTime
+    var expiry: Duration
+    var will: StoredWill?
+    var snapshot = ConsumerSnapshot()
+
+    /// The approximate size in bytes.
+    var size: Int { snapshot.progress.count + (will?.draft.size ?? 0) }
+
+    /// Marks a held consumer as released.
+    mutating func release(at time: WallTime) {
+        if status == .held { (status, since) = (.released, time) }
+    }
+
+    mutating func end(at time: WallTime) { (status, since, will, snapshot) = (.ended, time, nil, ConsumerSnapshot()) }
+}
+
+/// The part of a record that the consumer's holder provides.
+package struct ConsumerSnapshot: Sendable {
+    /// The groups that the consumer has subscribed to. They keep their messages while the consumer exists.
+    var groups: [ConsumerKey] = []
+    /// An encoded ``ConsumerProgress``; empty for a new consumer.
+    var progress: [UInt8] = []
+}
+
+/// A last will that has passed all checks. Any node can publish it.
+struct StoredWill: Sendable {
+    /// It has a message id, so subscribers receive it once even if two nodes publish it.
+    let draft: Draft
+    let delay: Duration
+    /// The generation of the topic for which the permission was checked.
+    let generation: UInt32
+
+    /// Publishes the will, unless its topic has been deleted. Throws if the node cannot write at the moment.
+    func publish(to ledger: any Ledger) throws(Refusal) {
+        guard ledger.deletedGeneration(of: draft.topic) < generation else { return }
+        // The will is published even if there is no room to retain it.
+        if draft.isRetained { _ = ledger.retain(draft, generation: generation) }
+        for case .failure(.unavailable(let reason)) in ledger.publish([draft]) { throw .unavailable(reason) }
+    }
+}
+
+// MARK: Encoding
+
+extension ConsumerRecord {
+    private static let formatVersion: UInt8 = 1
+
+    /// The value of the record's row. Nodes read only `record`. The other fields are for operators.
+    var row: [UInt8] {
+        var bytes = ByteWriter(reservingCapacity: size + 128)
+        encode(into: &bytes)
+        var fields = [("user", account), ("status", "\(status)")]
+        switch key {
+        case .exclusive(_, let name): fields.append(("consumer", String(decoding: name, as: UTF8.self)))
+        case .group(let filter, let name):
+            fields += [("group", String(decoding: name, as: UTF8.self)), ("topic", filter.text)]
+        }
+        var writer = JSONWriter()
+        writer.beginObject()
+        for (name, value) in fields + [("record", base64URLEncode(bytes.bytes))] {
+            writer.key(name)
+            writer.string(value)
+        }
+        writer.endObject()
+        return writer.bytes
+    }
+
+    /// Decodes the value of a row; nil if it contains no record that this build can read.
+    init?(row: [UInt8]) {
+        do {
+            guard let text = try JSONView(parsing: row)["record"]?.string, let bytes = base64URLDecode(text.utf8)
+            else { return nil }
+            var reader = ByteReader(bytes)
+            try self.init(from: &reader)
+        } catch {
+            return nil
+        }
+    }
+
+    func encode(into writer: inout ByteWriter) {
+        writer.u8(Self.formatVersion)
+        writer.consumerKey(key)
+        writer.string(account)
+        writer.varint(version.term)
+        writer.origin(version.writer)
+        writer.varint(version.revision)
+        writer.varint(generation)
+        writer.u8(status.rawValue)
+        writer.u64(UInt64(bitPattern: since.milliseconds))
+        writer.duration(expiry)
+        writer.optional(will) { $1.encode(into: &$0) }
+        writer.list(snapshot.groups) { $0.consumerKey($1) }
+        writer.run(snapshot.progress)
+    }
+
+    init(from reader: inout ByteReader) throws(FormatError) {
+        let format = try reader.u8()
+        guard format == Self.formatVersion else { throw .unknownVersion(found: format, known: Self.formatVersion) }
+        key = try reader.consumerKey()
+        account = try reader.string()
+        version = Version(term: try reader.ordinal(), writer: try reader.origin(), revision: try reader.ordinal())
+        generation = try reader.ordinal()
+        status = try reader.enumeration()
+        since = WallTime(milliseconds: Int64(bitPattern: try reader.u64()))
+        expiry = try reader.duration()
+        will = try reader.flag() ? StoredWill(from: &reader) : nil
+        for _ in try reader.listIndices() { snapshot.groups.append(try reader.consumerKey()) }
+        snapshot.progress = Array(try reader.run())
+    }
+}
+
+extension StoredWill {
+    fileprivate func encode(into writer: inout ByteWriter) {
+        writer.string(draft.topic.text)
+        writer.string(draft.event)
+        writer.optional(draft.key) { $0.string($1) }
+        for text in [draft.publisher, draft.source, draft.messageID ?? ""] { writer.string(text) }
+        writer.optional(draft.timeToLive) { $0.duration($1) }
+        writer.run(draft.payload)
+        writer.optional(draft.metadata) { $1.encode(into: &$0) }
+        writer.duration(delay)
+        writer.varint(UInt64(generation))
+    }
+
+    fileprivate init(from reader: inout ByteReader) throws(FormatError) {
+        draft = try Draft(
+            topic: reader.topicName(), event: reader.string(), key: reader.flag() ? reader.string() : nil,
+            publisher: reader.string(), source: reader.string(), messageID: reader.string(),
+            timeToLive: reader.flag() ? reader.duration() : nil, payload: Array(reader.run()),
+            metadata: reader.flag() ? MessageMetadata.decode(from: &reader) : nil)
+        delay = try reader.duration()
+        generation = try reader.generation()
+    }
+}

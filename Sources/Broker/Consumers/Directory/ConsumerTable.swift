@@ -1,0 +1,156 @@
+import Model
+
+/// The records of all stored consumers, as merged from the table `$consumers`.
+///
+/// Each node writes only its own rows, named `node/number`, and uses one row for each consumer. It clears the row when
+/// another node has written a newer record, and reuses it for another consumer. So nodes never compete for a row, and
+/// the table does not grow with the number of names that were ever used.
+struct ConsumerTable {
+    /// Records up to this size are always accepted for an existing consumer, so that it can still make progress.
+    private static let smallRecord = 4_096
+    private static let creation = TopicCreation(
+        name: .consumers, kind: .table, durability: .disk, owner: "$node", groups: [],
+        settings: TopicSettings(permission: .ownerOnly))
+
+    private let ledger: any Ledger
+    private let limit: Usage
+    private let ownPrefix: String
+    /// For each consumer, its records by row.
+    private var records: [ConsumerKey: [String: ConsumerRecord]] = [:]
+    private var keysOfRows: [String: ConsumerKey] = [:]
+    /// This node's rows that are empty.
+    private var freeRows = ArrivalList<String>()
+    private var nextRow = 0
+    /// How many records refer to each group.
+    private var references: [ConsumerKey: Int] = [:]
+    private var usageOfAccounts: [String: Usage] = [:]
+    private var usage = Usage()
+    /// Consumers whose records or references have changed since ``takeChanged()``.
+    private var changed: [ConsumerKey] = []
+
+    private struct Usage {
+        var count = 0
+        var bytes = 0
+
+        mutating func add(_ record: ConsumerRecord, times factor: Int) {
+            count += factor
+            bytes += factor * record.size
+        }
+    }
+
+    init(settings: ShardSettings, ledger: any Ledger) {
+        self.ledger = ledger
+        limit = Usage(count: settings.consumers, bytes: settings.consumerBytes)
+        ownPrefix = "\(ledger.origin.node)/"
+    }
+
+    var keys: some Collection<ConsumerKey> { records.keys }
+
+    /// The current record of a consumer.
+    subscript(key: ConsumerKey) -> ConsumerRecord? { records[key]?.values.max { $0.version < $1.version } }
+
+    /// Whether a stored consumer has subscribed to a group.
+    func isReferenced(_ group: ConsumerKey) -> Bool { references[group] != nil }
+
+    mutating func takeChanged() -> [ConsumerKey] {
+        defer { changed = [] }
+        return changed
+    }
+
+    /// Why there is no room for a record; nil if there is. A user who is not an admin gets half of each limit.
+    func refusal(of record: ConsumerRecord, isAdmin: Bool) -> Refusal? {
+        let before = self[record.key]
+        let own = isAdmin ? Usage() : usageOfAccounts[record.account] ?? Usage()
+        let advice = "and a user can have half of that: close consumers with an expiry of 0, or let them expire"
+        if before == nil, usage.count >= limit.count || own.count >= limit.count / 2 {
+            return .unavailable("the cluster stores at most \(limit.count) consumers, \(advice)")
+        }
+        guard record.size > max(Self.smallRecord, before?.size ?? 0),
+            usage.bytes >= limit.bytes || own.bytes >= limit.bytes / 2
+        else { return nil }
+        return .unavailable("the cluster stores at most \(limit.bytes) bytes for consumers, \(advice)")
+    }
+
+    // MARK: Writing
+
+    /// Writes a record. Returns its local sequence number.
+    mutating func write(_ record: ConsumerRecord) -> Result<UInt64, Refusal> {
+        write(record, to: ownRow(of: record.key) ?? unusedRow())
+    }
+
+    /// When this node's row of a consumer can be cleared; nil if it has none or the row is still needed.
+    ///
+    /// The record of an ended consumer stays until no other row has an older record, and at least for `grace`, because
+    /// such a row may still be on its way.
+    func clearingTime(of key: ConsumerKey, grace: Duration) -> WallTime? {
+        guard let row = ownRow(of: key), let rows = records[key], let own = rows[row] else { return nil }
+        if rows.values.contains(where: { $0.version > own.version }) { return WallTime(milliseconds: 0) }
+        return own.status == .ended && rows.count == 1 ? own.since + grace : nil
+    }
+
+    /// Clears this node's row of a consumer. Returns false if the node cannot write at the moment.
+    mutating func clear(_ key: ConsumerKey) -> Bool {
+        guard let row = ownRow(of: key), case .failure = write(nil, to: row) else { return true }
+        return false
+    }
+
+    /// A crash can leave a node with two rows for a consumer. The older one is then overwritten or cleared first.
+    private func ownRow(of key: ConsumerKey) -> String? {
+        records[key]?.filter { $0.key.hasPrefix(ownPrefix) }.min { $0.value.version < $1.value.version }?.key
+    }
+
+    private mutating func unusedRow() -> String {
+        if let row = freeRows.first(where: { _ in true }) { return row }
+        while keysOfRows[ownPrefix + String(nextRow)] != nil { nextRow += 1 }
+        return ownPrefix + String(nextRow)
+    }
+
+    private mutating func write(_ record: ConsumerRecord?, to row: String) -> Result<UInt64, Refusal> {
+        let draft = Draft(
+            topic: .consumers, event: "", key: row, publisher: "", source: "", messageID: nil, timeToLive: nil,
+            payload: record?.row ?? Array("{}".utf8), isAwaited: record != nil,
+            row: RowDraft(readers: .kept, rights: [.create, .update], writer: nil))
+        let result = ledger.write(draft, creating: Self.creation)
+        if case .success = result { set(row, to: record) }
+        return result.map(\.sequence)
+    }
+
+    // MARK: Merging
+
+    /// Applies the newest version of a row, which another node or an earlier run of this node has written.
+    mutating func merge(row: String, value: [UInt8]) {
+        // After a crash, a peer can return a version of this node's row that never reached this node's disk. It must
+        // not replace what this run has written since.
+        if let own = keysOfRows[row].flatMap({ records[$0]?[row] }), own.version.writer == ledger.origin {
+            _ = write(own, to: row)
+        } else {
+            set(row, to: ConsumerRecord(row: value))
+        }
+    }
+
+    private mutating func set(_ row: String, to record: ConsumerRecord?) {
+        if let key = keysOfRows.removeValue(forKey: row), let old = records[key]?.removeValue(forKey: row) {
+            if records[key]!.isEmpty { records[key] = nil }
+            count(old, times: -1)
+        }
+        guard let record else {
+            if row.hasPrefix(ownPrefix) { freeRows.append(row) }
+            return
+        }
+        freeRows.remove(row)
+        keysOfRows[row] = record.key
+        records[record.key, default: [:]][row] = record
+        count(record, times: 1)
+    }
+
+    private mutating func count(_ record: ConsumerRecord, times factor: Int) {
+        usage.add(record, times: factor)
+        usageOfAccounts[record.account, default: Usage()].add(record, times: factor)
+        if usageOfAccounts[record.account]?.count == 0 { usageOfAccounts[record.account] = nil }
+        for group in record.snapshot.groups {
+            references[group, default: 0] += factor
+            if references[group] == 0 { references[group] = nil }
+        }
+        changed += [record.key] + record.snapshot.groups
+    }
+}

@@ -1,0 +1,37 @@
+import Model
+
+/// Reads `$consumers` from the log at startup.
+struct ConsumerTableLoader {
+    private let settings: ShardSettings
+    private var cursor = Cursor()
+    private var after: UInt64 = 0
+    /// The newest version of each row so far. A page can be older than a row that has arrived live.
+    private var ranks: [String: RowRank] = [:]
+    private(set) var isFinished = false
+
+    init(settings: ShardSettings) { self.settings = settings }
+
+    mutating func readNext(_ topics: Topics, _ turn: inout Turn) {
+        guard let generation = topics[TopicName.consumers]?.definition.generation else { return finish() }
+        let read = TopicRead(
+            topic: .consumers, generation: generation,
+            mode: .following(cursor: cursor, after: after, through: topics.deliveredThrough),
+            messageLimit: settings.pageMessages, byteLimit: settings.pageBytes)
+        turn.emit(.read(turn.newRead(for: .consumerRecords), read))
+    }
+
+    mutating func advance(past page: TopicPage, _ topics: Topics, _ turn: inout Turn) {
+        (cursor, after) = (page.cursor, max(after, page.reached))
+        if page.more { readNext(topics, &turn) } else { finish() }
+    }
+
+    /// Notes a version of a row. Returns whether it is newer than all versions before it.
+    mutating func isNewest(_ record: Record, of row: String) -> Bool {
+        if isFinished { return true }
+        guard let rank = RowHead(record)?.rank, ranks[row].map({ $0 < rank }) ?? true else { return false }
+        ranks[row] = rank
+        return true
+    }
+
+    private mutating func finish() { (isFinished, ranks) = (true, [:]) }
+}

@@ -1,0 +1,54 @@
+import Model
+
+/// The consumers whose records the directory must look at, now or later. The work is spread over several turns, because
+/// a failed node can leave many consumers behind.
+struct ReviewQueue {
+    private static let reviewsPerTurn = 128
+    private static let pause: Duration = .milliseconds(5)
+    /// The number of running claims at which further takeovers wait for a second.
+    private static let claimLimit = 4_096
+
+    private var due = ArrivalList<ConsumerKey>()
+    private var later = DeadlineQueue<ConsumerKey>()
+    private var wakeAt = MonotonicTime.distantFuture
+    private var takeoversAt = MonotonicTime.zero
+
+    mutating func append(_ key: ConsumerKey, _ turn: inout Turn) {
+        later.cancel(key)
+        due.append(key)
+        wakeSoon(&turn)
+    }
+
+    mutating func wakeSoon(_ turn: inout Turn) { wake(at: turn.now.monotonic + Self.pause, &turn) }
+
+    mutating func schedule(_ key: ConsumerKey, after delay: Duration, _ turn: inout Turn) {
+        later.schedule(key, at: turn.now.monotonic + delay)
+        wake(at: later.next, &turn)
+    }
+
+    /// Removes and returns the consumers to review in this turn.
+    mutating func takeDue(_ turn: inout Turn) -> [ConsumerKey] {
+        for key in later.takeDue(at: turn.now.monotonic) { due.append(key) }
+        let keys = Array(due.prefix(Self.reviewsPerTurn))
+        for key in keys { due.remove(key) }
+        wakeAt = .distantFuture
+        wake(at: due.isEmpty ? later.next : turn.now.monotonic + Self.pause, &turn)
+        return keys
+    }
+
+    /// Gives the nodes time to agree on who is alive.
+    mutating func postponeTakeovers(until time: MonotonicTime) { takeoversAt = max(takeoversAt, time) }
+
+    /// Whether this node may clean up after another run now. If not, the consumer is reviewed again later.
+    mutating func allowsTakeover(of key: ConsumerKey, runningClaims: Int, _ turn: inout Turn) -> Bool {
+        let delay = runningClaims < Self.claimLimit ? takeoversAt - turn.now.monotonic : .seconds(1)
+        if delay > .zero { schedule(key, after: delay, &turn) }
+        return delay <= .zero
+    }
+
+    private mutating func wake(at time: MonotonicTime, _ turn: inout Turn) {
+        guard time < wakeAt else { return }
+        wakeAt = time
+        turn.schedule(.directory(.reviews), at: time)
+    }
+}

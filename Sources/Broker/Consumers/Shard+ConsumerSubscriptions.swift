@@ -1,0 +1,235 @@
+import Model
+
+/// A part of a consumer's request that can take several turns.
+enum ConsumerStep {
+    /// Visits the topics that match a filter, a limited number in each turn.
+    case scan(TopicFilter, Scan, after: TopicName? = nil)
+    /// Waits until the other nodes forward the filter's memory topics.
+    case awaitInterest(TopicFilter)
+    /// Waits until the subscription's group has started.
+    case awaitAdmission(ConsumerSubscription.ID, until: MonotonicTime)
+    case finishOpening(OpenedConsumer)
+    case finishSubscribing([(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)], RequestReference)
+    case save(ConsumerSaves.Action)
+
+    enum Scan {
+        /// Notes the end of each topic as the starting point of a new subscription.
+        case start
+        /// Finds the topics in which a resumed consumer is behind.
+        case resume
+        /// Forgets the topics that no subscription matches any more.
+        case forget
+    }
+
+    /// The `subscribe` or `unsubscribe` request that this step answers.
+    var request: RequestReference? {
+        switch self {
+        case .finishSubscribing(_, let request), .save(.reply(_, let request)): request
+        default: nil
+        }
+    }
+}
+
+extension Shard {
+    /// Adds subscriptions. They receive messages at once. The reply waits until their starting points are replicated.
+    mutating func subscribe(
+        _ consumer: Consumer, to subscriptions: [ConsumerSubscription], _ reference: RequestReference,
+        _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) throws(Refusal) {
+        guard consumer.steps.count + subscriptions.count < ConsumerLimits.steps else { throw .rateLimited }
+        // Messages that this node has already accepted come before the subscriptions.
+        deliver(ledger.drainMailbox(), &turn)
+        var results: [(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)] = []
+        for subscription in subscriptions {
+            if let refusal = refusal(of: subscription, for: consumer, sessionIndex) {
+                noteRefusal(of: subscription.id.filter, refusal, sessionIndex, &turn)
+                results.append((subscription.id, .failure(refusal)))
+            } else {
+                results.append((subscription.id, .success(start(subscription, of: consumer, &turn))))
+            }
+        }
+        sessions[sessionIndex].deferReply()
+        consumer.steps.append(.finishSubscribing(results, reference))
+        runSteps(of: consumer, &turn)
+    }
+
+    /// Removes subscriptions. Deliveries that are in flight must still be acknowledged.
+    mutating func unsubscribe(
+        _ consumer: Consumer, from ids: [ConsumerSubscription.ID], _ reference: RequestReference,
+        _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) throws(Refusal) {
+        guard consumer.steps.count + ids.count < ConsumerLimits.steps else { throw .rateLimited }
+        let results = ids.map { removeSubscription($0, of: consumer, &turn) }
+        sessions[sessionIndex].deferReply()
+        consumer.steps.append(.save(.reply(.unsubscribed(results), reference)))
+        runSteps(of: consumer, &turn)
+        serve(consumer, &turn)
+    }
+
+    /// Restores the subscriptions of a consumer whose new term is replicated.
+    mutating func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
+        for subscription in opened.subscriptions where register(subscription, of: consumer, &turn) {
+            consumer.subscriptions.markStarted(subscription.id)
+            if subscription.id.group == nil { consumer.steps.append(.scan(subscription.id.filter, .resume)) }
+        }
+        consumer.steps.append(.finishOpening(opened))
+        runSteps(of: consumer, &turn)
+    }
+
+    private func refusal(
+        of subscription: ConsumerSubscription, for consumer: Consumer, _ sessionIndex: SessionIndex
+    ) -> Refusal? {
+        let (id, principal) = (subscription.id, sessions[sessionIndex].principal)
+        let denial =
+            if let name = id.filter.exact {
+                access.refusal(
+                    of: id.group == nil ? .read : .consume, on: name, topics[name].map(readDefinition), for: principal)
+            } else {
+                access.wildcardRefusal(id.filter, for: principal)
+            }
+        let limit = settings.subscriptionsPerConnection - sessions[sessionIndex].subscriptions.count
+        return denial ?? consumer.subscriptions.refusal(of: subscription, limit: limit, isStored: consumer.isDurable)
+            ?? membershipRefusal(id, of: consumer)
+    }
+
+    /// Adds or replaces a subscription, and queues the steps that start it. Returns whether it is new.
+    @discardableResult
+    private mutating func start(_ subscription: ConsumerSubscription, of consumer: Consumer, _ turn: inout Turn) -> Bool
+    {
+        guard register(subscription, of: consumer, &turn) else { return false }
+        let id = subscription.id
+        if id.group != nil {
+            consumer.steps.append(.awaitAdmission(id, until: turn.now.monotonic + ConsumerLimits.admissionWait))
+        } else {
+            if consumer.isDurable { consumer.steps.append(.scan(id.filter, .start)) }
+            consumer.steps.append(.awaitInterest(id.filter))
+        }
+        return true
+    }
+
+    private mutating func register(
+        _ subscription: ConsumerSubscription, of consumer: Consumer, _ turn: inout Turn
+    ) -> Bool {
+        guard consumer.subscriptions.insert(subscription) else { return false }
+        if subscription.id.group == nil {
+            consumers.add(subscription.id.filter, of: consumer.id)
+            holdInterest(in: subscription.id.filter, for: consumer, &turn)
+        } else {
+            announceMembership(subscription.id, of: consumer, &turn)
+        }
+        return true
+    }
+
+    /// Asks the other nodes to forward a filter's messages, unless it names a topic on disk.
+    mutating func holdInterest(in filter: TopicFilter, for consumer: Consumer, _ turn: inout Turn) {
+        guard filter.exact.flatMap({ topics[$0] })?.definition.durability != .disk,
+            consumer.subscriptions.addInterest(filter), let announcement = interests.hold(filter, &turn)
+        else { return }
+        interests.wait(consumer.id, for: announcement)
+    }
+
+    /// Returns whether the subscription existed.
+    @discardableResult
+    mutating func removeSubscription(_ id: ConsumerSubscription.ID, of consumer: Consumer, _ turn: inout Turn) -> Bool {
+        guard let removed = consumer.subscriptions.remove(id) else { return false }
+        if removed.holdsInterest { interests.release(id.filter, &turn) }
+        if let membership = removed.membership { sharing.withdraw(membership, &turn) }
+        guard id.group == nil else { return true }
+        consumers.remove(id.filter, of: consumer.id)
+        consumer.steps.append(.scan(id.filter, .forget))
+        return true
+    }
+
+    // MARK: Steps
+
+    /// Runs a consumer's steps until one must wait, or until the work for one turn is done.
+    mutating func runSteps(of consumer: Consumer, _ turn: inout Turn) {
+        var budget = settings.topicsPerTurn
+        while budget > 0, let step = consumer.steps.popFirst() {
+            switch step {
+            case .scan(let filter, let scan, let last):
+                budget -= self.scan(filter, scan, after: last, limit: budget, consumer, &turn)
+            case .awaitInterest(let filter):
+                let isWaiting = consumer.subscriptions.holdsInterest(filter) && !interests.isConfirmed(filter)
+                if isWaiting { return consumer.steps.prepend(step) }
+            case .awaitAdmission(let id, let deadline):
+                guard consumer.subscriptions.isStarting(id) else { break }
+                guard deadline <= turn.now.monotonic else {
+                    consumer.steps.prepend(step)
+                    return turn.schedule(.consumer(consumer.id, .steps), at: deadline)
+                }
+                let reason = "the group could not start: it needs a majority of the nodes, and room for its position"
+                fail(id, of: consumer, because: .unavailable(reason), &turn)
+            case .finishOpening(let opened): finishOpening(consumer, as: opened, &turn)
+            case .finishSubscribing(let entries, let reference):
+                let results = entries.map { id, result in
+                    consumer.subscriptions.takeFailure(of: id).map { .failure($0) } ?? result
+                }
+                save(consumer, then: .reply(.subscribed(results), reference), &turn)
+            case .save(let action): save(consumer, then: action, &turn)
+            }
+            budget -= 1
+        }
+        guard !consumer.steps.isEmpty else { return }
+        turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + TopicWork.pause)
+    }
+
+    /// Starts the pending subscriptions of a consumer that is closing, as far as one turn allows. Some clients subscribe
+    /// and disconnect without waiting for the reply.
+    mutating func finishStarting(_ consumer: Consumer, _ turn: inout Turn) {
+        var budget = settings.namesPerTurn
+        for step in consumer.steps where budget > 0 {
+            if case .awaitAdmission(let id, _) = step { consumer.subscriptions.markStarted(id) }
+            guard case .scan(let filter, .start, let last) = step else { continue }
+            budget -= scan(filter, .start, after: last, limit: budget, consumer, &turn)
+        }
+    }
+
+    private mutating func finishOpening(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
+        if case .group(let filter, _) = consumer.key {
+            deliver(ledger.drainMailbox(), &turn)
+            start(ConsumerSubscription(.init(filter), guarantee: .atLeastOnce), of: consumer, &turn)
+            consumer.steps.append(.save(.admitMembers))
+        }
+        consumer.stage = .open
+        if let client = consumer.client { run(.reply(.opened(opened), client.request), consumer, &turn) }
+        serve(consumer, &turn)
+    }
+
+    /// Visits the next topics of a filter, and queues the rest. Returns how many names were checked.
+    private mutating func scan(
+        _ filter: TopicFilter, _ scan: ConsumerStep.Scan, after last: TopicName?, limit: Int, _ consumer: Consumer,
+        _ turn: inout Turn
+    ) -> Int {
+        let id = ConsumerSubscription.ID(filter)
+        guard scan != .start || consumer.subscriptions.isStarting(id) else { return 0 }
+        let portion = topics.portion(matching: filter, after: last, limit: limit)
+        for name in portion.names {
+            guard let topic = topics.index(of: name) else { continue }
+            switch scan {
+            case .start:
+                guard consumer.key.isGroup || mayRead(topic, consumer) else { continue }
+                consumer.reader.advance(to: topics[topic].heads, in: name)
+            case .resume: consumer.reader.catchUp(in: name)
+            case .forget: if consumer.subscriptions.matching(name).isEmpty { consumer.reader.forget(name, &topics) }
+            }
+        }
+        if scan == .start, consumer.reader.cursors.count > ConsumerLimits.topics {
+            let reason = "a stored consumer can follow at most \(ConsumerLimits.topics) topics: use a narrower filter"
+            fail(id, of: consumer, because: .invalidMessage(reason), &turn)
+        } else if let last = portion.last {
+            consumer.steps.prepend(.scan(filter, scan, after: last))
+        } else if scan == .start {
+            consumer.subscriptions.markStarted(id)
+        }
+        return portion.count
+    }
+
+    private mutating func fail(
+        _ id: ConsumerSubscription.ID, of consumer: Consumer, because refusal: Refusal, _ turn: inout Turn
+    ) {
+        guard !consumer.key.isGroup else { return close(consumer, expiry: .zero, &turn) }
+        removeSubscription(id, of: consumer, &turn)
+        consumer.subscriptions.noteFailure(refusal, of: id)
+    }
+}

@@ -1,0 +1,145 @@
+import Model
+
+/// The members of all consumer groups in the cluster, as one event loop knows them from their announcements.
+struct ConsumerGroups {
+    private var groups: [ConsumerKey: ConsumerGroup] = [:]
+    private var groupsOfMembers: [String: ConsumerKey] = [:]
+    /// When each member on this loop joined.
+    private var announced: [PresenceKey: WallTime] = [:]
+
+    var announcedCount: Int { announced.count }
+
+    var dispatchers: [ConsumerID] { groups.values.compactMap(\.dispatcher).sorted() }
+
+    subscript(key: ConsumerKey) -> ConsumerGroup? {
+        _read { yield groups[key] }
+        _modify { yield &groups[key] }
+    }
+
+    /// Announces a member on this loop, or its new permissions.
+    mutating func announce(_ key: PresenceKey, user: String, state: [UInt8], _ turn: inout Turn) {
+        let since = announced[key] ?? turn.now.wall
+        announced[key] = since
+        turn.emit(.announce([.set(key, PresenceEntry(user: user, since: since, state: state))]))
+    }
+
+    mutating func withdraw(_ key: PresenceKey, _ turn: inout Turn) {
+        if announced.removeValue(forKey: key) != nil { turn.emit(.announce([.remove(key)])) }
+    }
+
+    /// Applies an announcement from any node. Returns the group that it has changed.
+    mutating func apply(_ event: PresenceEvent, _ turn: inout Turn) -> ConsumerKey? {
+        let name = event.key.connection
+        guard event.what != .left, let member = SharingMember(event) else {
+            guard let key = groupsOfMembers.removeValue(forKey: name) else { return nil }
+            groups[key]?.remove(name)
+            return key
+        }
+        groupsOfMembers[name] = member.group
+        groups[member.group, default: ConsumerGroup(member.group)].insert(member, named: name, &turn)
+        return member.group
+    }
+}
+
+/// The consumers that share the messages of a filter.
+///
+/// The event loop of the oldest member runs the group's *dispatcher*. The dispatcher is a stored consumer without a
+/// connection. So a group reads, saves its progress and moves between nodes like any other consumer.
+struct ConsumerGroup {
+    private let key: ConsumerKey
+    private var members: [String: SharingMember] = [:]
+    /// No node is preferred, so that members on all nodes get a share.
+    private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
+    private var paused = ArrivalList<String>()
+    /// The dispatcher, if this loop runs it.
+    private(set) var dispatcher: ConsumerID?
+    /// Whether the dispatcher on this loop has a replicated starting point.
+    private var isStarted = false
+
+    private struct Load: Assignee {
+        let address: ConnectionAddress
+        let limit: Int
+        var load = 0
+        var isPaused = false
+
+        var isResting: Bool { isPaused || load >= limit }
+    }
+
+    init(_ key: ConsumerKey) { self.key = key }
+
+    var count: Int { members.count }
+
+    var oldestMember: SharingMember? { members.min { ($0.value.since, $0.key) < ($1.value.since, $1.key) }?.value }
+
+    func hasMember(where isAllowed: (Principal) -> Bool) -> Bool { members.values.contains { isAllowed($0.principal) } }
+
+    fileprivate mutating func insert(_ member: SharingMember, named name: String, _ turn: inout Turn) {
+        guard members.updateValue(member, forKey: name) == nil else { return }
+        // The load balancer uses only the node and the session of an address.
+        let address = ConnectionAddress(
+            node: member.address.origin.node, loop: member.address.loop,
+            connection: ConnectionID(index: 0, generation: 0), session: name)
+        loads.insert(Load(address: address, limit: member.window))
+        if isStarted { turn.send(.admitted(member.address.id, group: key), to: member.address) }
+    }
+
+    fileprivate mutating func remove(_ name: String) {
+        members[name] = nil
+        loads.remove(name)
+        paused.remove(name)
+    }
+
+    // MARK: Dispatching
+
+    mutating func dispatcherOpened(_ id: ConsumerID) { dispatcher = id }
+
+    /// Tells the members that the group misses no message from now on.
+    mutating func start(_ turn: inout Turn) {
+        isStarted = true
+        for member in members.values { turn.send(.admitted(member.address.id, group: key), to: member.address) }
+    }
+
+    /// Forgets the dispatcher, and schedules a check whether this loop must open it again.
+    mutating func dispatcherClosed(retryAfter delay: Duration, _ turn: inout Turn) {
+        (dispatcher, isStarted) = (nil, false)
+        for name in members.keys.sorted() { loads.edit(name) { $0.load = 0 } }
+        endPauses()
+        turn.schedule(.consumerGroup(key), at: turn.now.monotonic + delay)
+    }
+
+    /// Chooses the least loaded member that has room for a message, and counts the message towards its load.
+    mutating func assign(
+        avoiding nodes: Set<NodeID>, where isAllowed: (Principal) -> Bool
+    ) -> (name: String, member: SharingMember)? {
+        loads.avoid(nodes)
+        // The load balancer tries a limited number of members, and those may all lack the permission.
+        var tried = 0
+        var name = loads.choose {
+            tried += 1
+            return isAllowed(members[$0.address.session]!.principal)
+        }?.session
+        if name == nil, tried > 0 {
+            name =
+                members.first { name, member in
+                    !loads[name]!.isResting && !nodes.contains(member.address.origin.node)
+                        && isAllowed(member.principal)
+                }?.key
+        }
+        guard let name else { return nil }
+        loads.edit(name) { $0.load += 1 }
+        return (name, members[name]!)
+    }
+
+    mutating func unassign(from name: String) { loads.edit(name) { $0.load = max(0, $0.load - 1) } }
+
+    /// Gives a member no messages until ``endPauses()``.
+    mutating func pause(_ name: String) {
+        paused.append(name)
+        loads.edit(name) { $0.isPaused = true }
+    }
+
+    mutating func endPauses() {
+        for name in paused { loads.edit(name) { $0.isPaused = false } }
+        paused = ArrivalList()
+    }
+}

@@ -1,0 +1,160 @@
+import Model
+
+extension Shard {
+    // MARK: Members
+
+    /// Why a consumer cannot join the group of a subscription; nil if it can, or if there is no group.
+    func membershipRefusal(_ id: ConsumerSubscription.ID, of consumer: Consumer) -> Refusal? {
+        guard let name = id.group, consumer.subscriptions[id] == nil, let member = member(id, of: consumer) else {
+            return nil
+        }
+        do throws(Refusal) {
+            try Self.checkSize(name.utf8.count, of: "\"group\"", in: 1...settings.textBytes)
+            try Self.checkSize(
+                member.encoded.count, of: "the list of this user's roles, groups and topics",
+                in: 0...ConsumerLimits.announcementBytes)
+        } catch {
+            return error
+        }
+        if let state = id.filter.exact.flatMap({ topics[$0] }), !state.isShareable {
+            return .notSupported("topic \"\(state.name)\" cannot be shared: \"group\" goes with ordinary streams")
+        }
+        guard sharing[member.group]?.count ?? 0 < ConsumerLimits.membersPerGroup else {
+            return .presenceLimit(ConsumerLimits.membersPerGroup)
+        }
+        return announcedCount < settings.presences ? nil : .presenceLimit(settings.presences)
+    }
+
+    private func member(_ id: ConsumerSubscription.ID, of consumer: Consumer) -> SharingMember? {
+        guard let group = ConsumerKey(groupOf: id), let sessionIndex = session(of: consumer) else { return nil }
+        return SharingMember(
+            group: group, address: consumer.address, window: min(consumer.window.size, settings.groupWindow),
+            ackTimeout: consumer.options.ackTimeout ?? ConsumerLimits.groupAckTimeout,
+            principal: sessions[sessionIndex].principal)
+    }
+
+    mutating func announceMembership(_ id: ConsumerSubscription.ID, of consumer: Consumer, _ turn: inout Turn) {
+        guard let member = member(id, of: consumer), let session = consumer.sessions.last else { return }
+        let known = consumer.subscriptions.memberships[id]
+        let key = known ?? PresenceKey(.sharingConsumer, in: .consumers, connection: "\(session)/\(turn.nextNumber())")
+        consumer.subscriptions.setMembership(key, of: id)
+        let state = member.encoded
+        // These limits were checked at `subscribe`, but a resume or a new token can exceed them.
+        guard state.count <= ConsumerLimits.announcementBytes, known != nil || announcedCount < settings.presences
+        else {
+            notify(consumer, .refused(.presenceLimit(settings.presences)), &turn)
+            return sharing.withdraw(key, &turn)
+        }
+        sharing.announce(key, user: member.principal.user, state: state, &turn)
+    }
+
+    /// Queues a message that a group has assigned to a member on this loop, or returns it.
+    mutating func accept(
+        _ record: Record, _ assignment: ConsumerMessage.Assignment, from group: ConsumerKey, for id: ConsumerID,
+        isRedelivery: Bool, _ turn: inout Turn
+    ) {
+        guard let message = record.message, let topic = find(message.topic, &turn), let consumer = consumers[id],
+            let sessionIndex = session(of: consumer), let subscription = consumer.subscriptions[group],
+            consumer.window.acceptsEnqueued, consumeRefusal(sessionIndex, topic) == nil,
+            // A member that has stopped acknowledging would collect a copy at each of the group's timeouts.
+            !isRedelivery || consumer.window.isOpen
+        else { return turn.send(.returned(assignment, isCompleted: false), to: assignment.dispatcher) }
+        let guarantee = consumer.guarantee(of: message, for: [subscription])
+        var delivery = PendingDelivery(Sequenced(sequence: 0, record: record), message, guarantee, for: [subscription])
+        (delivery.assignment, delivery.wasSent) = (assignment, isRedelivery)
+        consumer.window.append(delivery)
+        serve(consumer, &turn)
+    }
+
+    // MARK: Dispatchers
+
+    /// Handles a member that joined, left or changed, on any node.
+    mutating func sharingMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
+        guard let key = sharing.apply(event, &turn) else { return }
+        directory?.setHasMembers(sharing[key]?.count ?? 0 > 0, group: key, &turn)
+        placeDispatcher(of: key, &turn)
+        guard let dispatcher = sharing[key]?.dispatcher.flatMap({ consumers[$0] }) else { return }
+        // Either a member has left messages behind, or there may be a member for those that nobody could take.
+        let holder = event.what == .left ? event.key.connection : nil
+        for delivery in dispatcher.window.inFlight(where: { $0.member == holder }) {
+            dispatcher.window.requeue(delivery.id.number)
+        }
+        if event.what != .left { dispatcher.reader.unparkAll() }
+        serve(dispatcher, &turn)
+    }
+
+    /// Opens a group's dispatcher if its oldest member is on this loop, and closes it otherwise.
+    mutating func placeDispatcher(of key: ConsumerKey, _ turn: inout Turn) {
+        let (oldest, running) = (sharing[key]?.oldestMember, sharing[key]?.dispatcher.flatMap { consumers[$0] })
+        guard let oldest, oldest.address.origin == place.origin, oldest.address.loop == place.loop else {
+            if let running { close(running, &turn) }
+            if oldest == nil { sharing[key] = nil }
+            return
+        }
+        guard running == nil else { return }
+        // A group does not expire. The directory ends it when no consumer is subscribed to it.
+        let options = ConsumerOptions(name: "", resumes: true, expiry: .seconds(Int32.max), window: .max)
+        let dispatcher = Consumer(key, at: newConsumerAddress(&turn), options: options, client: nil)
+        sharing[key]?.dispatcherOpened(dispatcher.id)
+        claim(dispatcher, for: oldest.principal, will: nil, &turn)
+    }
+
+    /// Lets all dispatchers try again, after roles or the reachable nodes have changed.
+    func wakeDispatchers(_ turn: inout Turn) {
+        for dispatcher in sharing.dispatchers.compactMap({ consumers[$0] }) {
+            dispatcher.reader.unparkAll()
+            retry(dispatcher, after: .zero, &turn)
+        }
+    }
+
+    /// Returns a test for whether a group member may get a topic's messages.
+    func mayShare(_ topic: TopicIndex) -> (Principal) -> Bool {
+        guard topics[topic].isShareable else { return { _ in false } }
+        let (name, definition) = (topics[topic].name, readDefinition(of: topics[topic]))
+        return { [access] in access.refusal(of: .consume, on: name, definition, for: $0) == nil }
+    }
+
+    /// Gives a dispatcher's next delivery to a member. Returns false if it must wait.
+    mutating func dispatch(
+        _ delivery: PendingDelivery, _ item: Sequenced, of dispatcher: Consumer, _ turn: inout Turn
+    ) -> Bool {
+        guard let topic = topics.index(of: delivery.topic) else { return false }
+        let (key, isAllowed, unreachable) = (dispatcher.key, mayShare(topic), peers.unreachable.nodes)
+        guard let (name, member) = sharing[key]?.assign(avoiding: unreachable, where: isAllowed) else {
+            if mayRead(topic, dispatcher) { return false }
+            // No member may consume this message. Set it aside, so that it does not block other topics.
+            dispatcher.window.markNextSent(until: turn.now.monotonic + ConsumerLimits.groupAckTimeout)
+            return true
+        }
+        dispatcher.window.markNextSent(until: turn.now.monotonic + member.ackTimeout, to: name)
+        let assignment = ConsumerMessage.Assignment(dispatcher: dispatcher.address, delivery: delivery.id)
+        turn.send(
+            .assigned(member.address.id, group: key, assignment, item.record, isRedelivery: delivery.wasSent),
+            to: member.address)
+        return true
+    }
+
+    /// Handles a message that a member has completed or could not take.
+    mutating func returned(_ assignment: ConsumerMessage.Assignment, isCompleted: Bool, _ turn: inout Turn) {
+        guard let dispatcher = consumers[assignment.dispatcher.id], dispatcher.address == assignment.dispatcher,
+            dispatcher.window.contains(assignment.delivery)
+        else { return }
+        let number = assignment.delivery.number
+        let member = dispatcher.window[number]?.member
+        if let member { sharing[dispatcher.key]?.unassign(from: member) }
+        if isCompleted {
+            dispatcher.window.remove(number)
+            dispatcher.saves.noteProgress(&turn)
+        } else if let member {
+            dispatcher.window.requeue(number)
+            sharing[dispatcher.key]?.pause(member)
+            retry(dispatcher, after: settings.groupPause, &turn)
+        }
+        serve(dispatcher, &turn)
+    }
+}
+
+extension TopicState {
+    /// Whether a group can share the topic. Rows, and messages that only some readers see, are not for groups.
+    fileprivate var isShareable: Bool { definition.kind == .stream && !isRestricted }
+}

@@ -1,0 +1,50 @@
+import Model
+
+/// A member of a consumer group, as it is announced to all nodes.
+struct SharingMember {
+    let group: ConsumerKey
+    let address: ConsumerAddress
+    /// The maximum number of unacknowledged messages from this group.
+    let window: Int
+    let ackTimeout: Duration
+    /// A filter can match topics that only some members may consume. So the dispatcher needs each member's rights.
+    let principal: Principal
+    /// When the member joined. The presence entry carries this time.
+    var since = WallTime(milliseconds: 0)
+
+    /// The state of the member's presence entry.
+    var encoded: [UInt8] {
+        var writer = ByteWriter()
+        writer.consumerKey(group)
+        address.encode(into: &writer)
+        writer.varint(UInt64(window))
+        writer.duration(ackTimeout)
+        for names in [principal.groups, principal.roles] { writer.list(names) { $0.string($1) } }
+        writer.optional(principal.narrowing) { writer, claim in
+            for filters in [claim.read, claim.write, claim.consume] { writer.list(filters) { $0.string($1.text) } }
+        }
+        return writer.bytes
+    }
+}
+
+extension SharingMember {
+    /// Decodes an announcement; nil if it is not that of a member.
+    init?(_ event: PresenceEvent) {
+        var reader = ByteReader(event.entry.state)
+        func names() throws -> [String] { try reader.listIndices().map { _ in try reader.string() } }
+        func filters() throws -> [TopicFilter] { try reader.listIndices().map { _ in try reader.topicFilter() } }
+        do {
+            try self.init(
+                group: reader.consumerKey(), address: ConsumerAddress(from: &reader),
+                window: reader.count(upTo: ConsumerLimits.window), ackTimeout: reader.duration(),
+                principal: Principal(
+                    user: event.entry.user, groups: names(), roles: names(),
+                    narrowing: reader.flag()
+                        ? TopicNarrowing(read: filters(), write: filters(), manage: [], consume: filters()) : nil),
+                since: event.entry.since)
+        } catch {
+            return nil
+        }
+        guard group.isGroup else { return nil }
+    }
+}
