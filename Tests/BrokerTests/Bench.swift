@@ -367,6 +367,9 @@ enum Words {
         case .queriesCancelled(let count): return "cancelled \(count)"
         case .cluster(let view): return "cluster \(view.cluster) seen by \(view.node)"
         case .figures(let report): return "figures of \(report.figures.node)"
+        case .numbered(let page): return "numbered through \(page.newest.number)"
+        case .instructed: return "instructed"
+        case .census(let nodes): return "census \(nodes.map(\.clients))"
         case .followingFigures: return "following figures"
         case .traced(let events, let isLast): return "traced \(events.count)" + (isLast ? "" : " …")
         case .pong: return "pong"
@@ -397,6 +400,7 @@ enum Words {
                 + (work.acknowledgementID == nil ? "" : " attempt \(work.attempt)")
         case .refused(let refusal): return "told \(refusal.code): \(refusal.sentence)"
         case .figures(let report): return "figures of \(report.figures.node) now"
+        case .instruction(let payload): return "instruction \(payload)"
         case .figuresEnded(let refusal): return "figures ended \(refusal.code)"
         case .tokenExpiring: return "expiring"
         case .draining: return "draining"

@@ -26,13 +26,14 @@ struct CommandAccessTests {
         case .changeTopic: (5, .right(.manage))
         case .describeTopic: (6, .right(.read))
         case .topicPermission: (7, .right(.read))
-        case .history: (8, .right(.read))
+        case .history, .numberedHistory: (8, .right(.read))
         case .row: (9, .right(.read))
         case .query: (10, .right(.read))
         case .presence: (11, .right(.read))
         case .typing: (12, .right(.write))
         case .request: (13, .right(.write))
-        case .figures: (14, .right(.monitor))
+        // `instruct` needs more: the role `admin`.
+        case .figures, .census, .instruct: (14, .right(.monitor))
         case .followFigures: (15, .right(.monitor))
         case .listTopics: (16, .filtered)
         case .unsubscribe: (17, .nothing)
@@ -59,6 +60,8 @@ struct CommandAccessTests {
             .say("secret"), .createTopic(Command.CreateTopic(name: topic("secret/new"))), .destroyTopic(name),
             .changeTopic(name, retention: nil, permission: .standard), .describeTopic(name), .topicPermission(name),
             .history(Command.History(topic: name)), .row(table, key: "a"), .query(Query(sql: "SELECT * FROM secret")),
+            .numberedHistory(NumberedHistory(name, from: .local(.newest))), .census,
+            .instruct(UserInstruction(user: "alice", dialect: "Live", payload: [])),
             .presence(name), .typing(name, isTyping: true, state: []),
             .request(Command.Ask(topic: name, payload: [0x31])), .figures, .followFigures,
             .trace(Command.Trace(TraceSubject(topic: filter("secret")))),

@@ -48,8 +48,7 @@ private final class Reader {
             places[name, default: Cursor()].advance(gap.partition, to: gap.to)
         case .opened: break
         case .subscriptionEnded, .refused, .figures, .figuresEnded, .tokenExpiring, .draining, .presence,
-            .presenceCount,
-            .typing, .request, .work, .consumer:
+            .presenceCount, .typing, .request, .work, .consumer, .instruction:
             complaints.append("unexpected \(Words.of(notice))")
         }
     }

@@ -11,6 +11,7 @@ extension TestLedger {
         case .resolve(let start, let through):
             appended = max(appended, through)
             return resolve(read, start)
+        case .numbered: return TopicPage()
         case .history(let since, let until, _):
             appended = sequence
             return history(read, since, until)

@@ -15,6 +15,7 @@ struct WorkPerInputTests {
         case createTopic, changeTopic, destroyTopic, listTopics, describeTopic, topicPermission
         case history, row, query, cancelQuery, authenticate, listPresence, setPresence, typing
         case request, reply, acknowledge, report, followFigures, trace, ping
+        case instruct
         case connect, disconnect, member, responder, groupMember, congested, replicated, time
     }
 
@@ -30,7 +31,8 @@ struct WorkPerInputTests {
         case .describeTopic: .describeTopic
         case .changeTopic: .changeTopic
         case .topicPermission: .topicPermission
-        case .history: .history
+        case .history, .numberedHistory: .history
+        case .instruct: .instruct
         case .row: .row
         case .query: .query
         case .cancelQuery: .cancelQuery
@@ -41,7 +43,7 @@ struct WorkPerInputTests {
         case .request: .request
         case .reply: .reply
         case .acknowledge: .acknowledge
-        case .cluster, .figures: .report
+        case .cluster, .figures, .census: .report
         case .followFigures: .followFigures
         case .trace: .trace
         case .ping, .close, .refuse: .ping
@@ -226,6 +228,7 @@ private final class Crowd {
         case .request: return count(ask)
         case .reply: return reply()
         case .acknowledge: return count(.acknowledge(UInt64(attempt)))
+        case .instruct: return count(.instruct(UserInstruction(user: "nobody", dialect: "Live", payload: [])))
         case .report: return count(.cluster)
         case .followFigures: return count(.followFigures)
         case .trace:

@@ -160,6 +160,8 @@ package struct AccessPolicy: Equatable, Sendable {
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {
+        var principal = principal
+        principal.delegatedRights = []
         guard name.isSystem, isWithinClaim(.write, name, principal), topic.allows(.write, principal) else {
             return refusal(of: .write, on: name, topic, for: principal)
         }
@@ -228,7 +230,8 @@ package struct AccessPolicy: Equatable, Sendable {
 extension Principal {
     /// Whether ``Principal/grants`` allows the action. No grant applies to the audit log.
     func hasGrant(to action: AccessAction, _ name: TopicName) -> Bool {
-        guard !grants.isEmpty, let rights = grants[name], name != .audit else { return false }
+        guard !grants.isEmpty || !delegatedRights.isEmpty, name != .audit else { return false }
+        let rights = (grants[name] ?? []).union(name.isSystem ? [] : delegatedRights)
         return switch action {
         case .read: rights.contains(.read)
         case .write: rights.contains(.write)

@@ -50,6 +50,7 @@ extension Shard {
         if case .success(let page) = result, page.reached > topics.deliveredThrough {
             deliver(ledger.drainMailbox(), &turn)
         }
+        let result = result.map(\.withNumberedMessages)
         switch turn.takePurpose(of: id) {
         case nil, .describe, .presence, .cluster, .figures, .followedFigures, .trace: return
         case .group(let key): groups.page(id, key, result, &topics, &turn)
@@ -76,6 +77,20 @@ extension Shard {
             answer(result, ofRow: key, name, sessionIndex, reference, &turn)
             startReads(sessionIndex, &turn)
         case .retained(let connection, let lookup): retainedRead(result, lookup, connection, &turn)
+        case .numbered(let connection, let reference, let name, let generation):
+            guard let sessionIndex = sessions.index(of: connection) else { return }
+            sessions[sessionIndex].reads.readEnded()
+            sessions.completeDeferredReply(of: connection)
+            switch result.map({ readable($0, rowsOnly: false, sessionIndex) }) {
+            case .success(let page): answerNumbered(page, name, generation, connection, reference, &turn)
+            case .failure(let refusal): turn.refuse(refusal, connection, reference)
+            }
+            startReads(sessionIndex, &turn)
+        case .bookmark(let lookup):
+            guard case .success(let page) = result, page.number != nil else {
+                return sendLocation(nil, to: lookup, &turn)
+            }
+            sendLocation(page.cursor, to: lookup, &turn)
         case .removal(let name):
             removalRead(id, result, of: name, &turn)
         case .resolve(let task, let connection, let name):
@@ -172,12 +187,11 @@ extension Shard {
         let id = turn.newRead(for: purpose)
         sessions[sessionIndex].reads.readStarted()
         counters[.pages] += 1
-        turn.emit(
-            .read(
-                id,
-                TopicRead(
-                    topic: name, generation: generation, mode: mode, messageLimit: settings.pageMessages,
-                    byteLimit: settings.pageBytes)))
+        var read = TopicRead(
+            topic: name, generation: generation, mode: mode, messageLimit: settings.pageMessages,
+            byteLimit: settings.pageBytes)
+        if let topic = topics[name], topic.isNumbered { read.numberedHeads = topic.heads }
+        turn.emit(.read(id, read))
         return id
     }
 

@@ -14,6 +14,11 @@ package enum Command: Sendable {
     indirect case changeTopic(TopicName, retention: Retention?, permission: PermissionMask?)
     case topicPermission(TopicName)
     indirect case history(History)
+    indirect case numberedHistory(NumberedHistory)
+    /// Sends an instruction to a user's connections on all nodes. Needs the role `admin`.
+    indirect case instruct(UserInstruction)
+    /// Counts the clients and subscribers of all nodes. Needs permission to monitor.
+    case census
     /// Reads one row of a table.
     case row(TopicName, key: String)
     /// Reads a page of the retained messages that the session may read. `after` is ``RetainedPage/next``.
@@ -141,6 +146,7 @@ package enum Command: Sendable {
         case anyEvent([String])
         /// A top-level key of the message has this JSON value, compared as raw text.
         case field(String, equals: [UInt8])
+        case headers(HeaderCondition)
     }
 
     package struct Publish: Sendable {

@@ -15,6 +15,10 @@ package enum Reply: Sendable {
     indirect case topic(TopicDescription)
     case permission(TopicDefinition)
     indirect case history(TopicName, TopicPage)
+    indirect case numbered(NumberedPage)
+    /// The instruction has been sent. It may not have arrived yet.
+    case instructed
+    case census([NodeCensus])
     /// The newest version of a row.
     case row(TopicName, Sequenced)
     indirect case retained(RetainedPage)
@@ -59,6 +63,7 @@ extension Reply {
             (.createTopic, .topicCreated), (.destroyTopic, .topicDestroyed), (.listTopics, .topics),
             (.describeTopic, .topic), (.changeTopic, .topicChanged), (.topicPermission, .permission),
             (.retained, .retained),
+            (.numberedHistory, .numbered), (.instruct, .instructed), (.census, .census),
             (.history, .history), (.row, .row), (.query, .rows), (.cancelQuery, .queriesCancelled),
             (.authenticate, .authenticated), (.presence, .presence), (.setPresence, .presenceSet),
             (.typing, .typingNoted), (.request, .requested), (.reply, .requested), (.acknowledge, .acknowledged),
@@ -144,6 +149,8 @@ package enum Notice: Sendable {
     indirect case figures(StatusReport)
     /// The metrics stop, because the user may no longer see them.
     case figuresEnded(Refusal)
+    /// The payload of a ``UserInstruction`` for this connection.
+    case instruction([UInt8])
     /// The token expires in 30 s.
     case tokenExpiring(WallTime)
     /// The node is shutting down. It closes the connection with 1012 next.

@@ -8,13 +8,17 @@ package struct ShardLocation: Hashable, Sendable {
     package let loop: Int
     /// The number of event loops on the node.
     package let loops: Int
+    /// The last local sequence number of the node's earlier runs.
+    package let restart: UInt64
 
     package init(
-        origin: Origin = Origin(node: NodeID(rawValue: 0), epoch: Epoch(rawValue: 0)), loop: Int = 0, loops: Int = 1
+        origin: Origin = Origin(node: NodeID(rawValue: 0), epoch: Epoch(rawValue: 0)), loop: Int = 0, loops: Int = 1,
+        restart: UInt64 = 0
     ) {
         self.origin = origin
         self.loop = loop
         self.loops = loops
+        self.restart = restart
     }
 }
 

@@ -26,6 +26,11 @@ package enum PeerMessage: Sendable {
     indirect case consumer(ConsumerMessage)
     /// Stays within the node.
     indirect case directory(DirectoryMessage)
+    case numbering(NumberingMessage)
+    case instruction(UserInstruction)
+    /// Asks every event loop of a node to count its clients.
+    case census(RequestID)
+    case counted(CensusReport)
     /// Asks for events of a trace.
     case trace(TraceOrder)
     /// Reports events of a trace.
@@ -40,6 +45,7 @@ package enum PeerMessage: Sendable {
         case .request: .unsent
         case .consumer(.inquiry), .consumer(.assigned): .unconfirmed
         case .consumer, .directory: .never
+        case .numbering, .instruction, .census, .counted: .never
         case .work(let work): work.key.acknowledges ? .unconfirmed : .unsent
         case .reply, .failed, .unanswered, .withdrawn, .deliveryAcknowledged, .deliveryDeclined, .ackTimedOut, .trace,
             .traced,
@@ -53,6 +59,7 @@ package enum PeerMessage: Sendable {
         switch self {
         case .consumer: WireVersions.consumers
         case .users: WireVersions.users
+        case .numbering, .instruction, .census, .counted: WireVersions.contentTypes
         default: WireVersions.peerMessages
         }
     }
@@ -168,6 +175,18 @@ extension PeerMessage {
             writer.u8(40)
             message.encode(into: &writer)
         case .directory: preconditionFailure("a consumer talks only to the directory of its own node")
+        case .numbering(let message):
+            writer.u8(50)
+            message.encode(into: &writer)
+        case .instruction(let instruction):
+            writer.u8(51)
+            instruction.encode(into: &writer)
+        case .census(let id):
+            writer.u8(52)
+            writer.request(id)
+        case .counted(let report):
+            writer.u8(53)
+            report.encode(into: &writer)
         case .trace(let order):
             writer.u8(9)
             writer.order(order)
@@ -224,6 +243,10 @@ extension PeerMessage {
             self = .failed(id, reason, from: session)
         case 12: self = .users(try reader.users())
         case 40: self = .consumer(try ConsumerMessage(from: &reader))
+        case 50: self = .numbering(try NumberingMessage(from: &reader))
+        case 51: self = .instruction(try UserInstruction(from: &reader))
+        case 52: self = .census(try reader.request())
+        case 53: self = .counted(try CensusReport(from: &reader))
         case let kind: throw .invalid("peer message kind \(kind)")
         }
         try reader.requireEnd()
@@ -234,7 +257,7 @@ extension PeerMessage {
 }
 
 extension ByteWriter {
-    fileprivate mutating func request(_ id: RequestID) {
+    mutating func request(_ id: RequestID) {
         u64(id.origin.node.rawValue)
         u64(id.origin.epoch.rawValue)
         varint(UInt64(id.loop))
@@ -268,7 +291,7 @@ extension ByteReader {
             item: Sequenced(sequence: 0, record: record))
     }
 
-    fileprivate mutating func request() throws(FormatError) -> RequestID {
+    mutating func request() throws(FormatError) -> RequestID {
         let origin = Origin(node: NodeID(rawValue: try u64()), epoch: Epoch(rawValue: try u64()))
         return RequestID(origin: origin, loop: try count(upTo: ConnectionAddress.loopLimit), number: try varint())
     }

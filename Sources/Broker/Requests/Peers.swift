@@ -23,6 +23,9 @@ package struct Peers {
         var isOfReach: Bool { !lost.isEmpty || !recovered.isEmpty }
     }
 
+    /// The other nodes that are alive and reachable, sorted.
+    var reachable: [NodeID] { Set(runs.map(\.node)).filter { !unreachable.contains($0) }.sorted() }
+
     /// Whether a node is alive and reachable.
     package func reaches(_ node: NodeID) -> Bool { !unreachable.contains(node) && runs.contains { $0.node == node } }
 

@@ -79,6 +79,10 @@ extension Shard {
             memberships.recall(id, from: connection, &turn)
         case .directory(let message): route(message, &turn)
         case .consumer(let message): route(message, &turn)
+        case .numbering(let message): receive(message, &turn)
+        case .instruction(let instruction): receive(instruction, &turn)
+        case .census(let id): answerCensus(id, &turn)
+        case .counted(let report): censuses.receive(report, &sessions, &turn)
         case .trace(let order): watch(order, &turn)
         case .traced(let report): traced(report, &turn)
         case .users(let list): tracing.users.note(list)
@@ -97,6 +101,7 @@ extension Shard {
         case .work(let work): groups.declined(work.id, by: work.session, &topics, &turn)
         case .reply(let id, _, _, let session): requests.replyLost(id, from: session, sessions, &turn)
         case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)
+        case .numbering, .instruction, .census, .counted: break
         case .failed, .unanswered, .withdrawn, .deliveryDeclined, .ackTimedOut, .trace, .traced, .users: break
         }
     }

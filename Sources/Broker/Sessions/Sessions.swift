@@ -22,6 +22,9 @@ package struct Sessions {
 
     package var count: Int { storage.count { $0 != nil } }
 
+    /// The number of client connections, without branches and HTTP requests.
+    var clientCount: Int { storage.count { $0 != nil && $0?.root == nil && $0?.dialect != Session.requestDialect } }
+
     /// All open sessions, in order.
     package var indexes: [SessionIndex] {
         storage.indices.filter { storage[$0] != nil }.map { SessionIndex(rawValue: UInt32($0)) }

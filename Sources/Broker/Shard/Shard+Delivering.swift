@@ -37,6 +37,7 @@ extension Shard {
         let partition = item.record.partition(of: message)
         let head = topics[topic].heads[partition]
         guard message.offset > head else { return }
+        let item = topics[topic].isNumbered ? numbered(item, message, topic, &turn) : item
         if tracing.isWatching { trace(item, message, topic, &turn) }
         let lost = item.isLost ? message.offset : message.offset - 1
         if message.row?.readers != nil { restrict(topic, &turn) }

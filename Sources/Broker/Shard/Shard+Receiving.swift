@@ -60,6 +60,9 @@ extension Shard {
             topicPermission(name, reference, sessionIndex, &turn)
         case .history(let history):
             readHistory(history, reference, sessionIndex, &turn)
+        case .numberedHistory(let history): readNumbered(history, reference, sessionIndex, &turn)
+        case .instruct(let instruction): instruct(instruction, reference, sessionIndex, &turn)
+        case .census: startCensus(reference, sessionIndex, &turn)
         case .row(let name, let key): readRow(name, key, reference, sessionIndex, &turn)
         case .retained(let filter, let last): readRetained(filter, after: last, reference, sessionIndex, &turn)
         case .query(let query): startQuery(query, reference, sessionIndex, &turn)

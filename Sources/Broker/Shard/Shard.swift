@@ -31,6 +31,8 @@ package struct Shard {
     private var acknowledgements: PendingAcknowledgements
     var figures = FigureFollowers()
     var pacing: Pacing
+    var numbering = Numbering()
+    var censuses = Censuses()
     var presence: Presence
     var occupancy: Occupancy
     var requests: RequestRouter
@@ -59,6 +61,9 @@ package struct Shard {
         case row(ConnectionID, RequestReference, TopicName, key: String)
         case removal(TopicName)
         indirect case retained(ConnectionID, RetainedLookup)
+        case numbered(ConnectionID, RequestReference, TopicName, generation: UInt32)
+        /// The cursor of a bookmark, for another event loop.
+        case bookmark(RequestID)
         case describe(ConnectionID, RequestReference)
         case presence(ConnectionID, RequestReference, TopicName)
         case cluster(ConnectionID, RequestReference)
@@ -79,6 +84,10 @@ package struct Shard {
         /// The client's token is about to expire, or has expired.
         case token(ConnectionID)
         case interest(InterestID)
+        case orderReports
+        case orderRenewal
+        case bookmarkLookup(UInt64)
+        case census(UInt64)
         case holdEnd(ConnectionID)
         case excessLimit(ConnectionID)
         case firstMessage(ConnectionID)
@@ -206,6 +215,7 @@ package struct Shard {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         let change = peers.update(living, at: turn.now)
+        numbering.reports.renew(&turn)
         for node in change.lost { turn.schedule(.cutOff(node), at: turn.now.monotonic + settings.cutOffLimit) }
         if change.isOfReach {
             groups.reachChanged(peers.unreachable.nodes, hasRecovered: !change.recovered.isEmpty, &turn)
@@ -260,6 +270,10 @@ package struct Shard {
             case .cursorNotice(let connection, let topic): noticeIsDue(connection, topic, &turn)
             case .token(let connection): tokenIsDue(connection, &turn)
             case .interest(let id): interestConfirmed(id, &turn)
+            case .orderReports: sendOrderReports(&turn)
+            case .orderRenewal: numbering.reports.renew(&turn)
+            case .bookmarkLookup(let number): continueRead(after: numbering.lookups.finish(number, &turn), &turn)
+            case .census(let number): censuses.finish(number, &sessions, &turn)
             case .holdEnd(let connection): pacing.holdEnds(connection, &turn)
             case .excessLimit(let connection):
                 if pacing.limitExcess(connection, &turn) { counters[.excesses] += 1 }

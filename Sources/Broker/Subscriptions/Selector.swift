@@ -6,6 +6,7 @@ struct Selector: Hashable {
     /// The accepted events; nil accepts all.
     private let events: Set<String>?
     private let fields: [Field]
+    private let headers: [HeaderCondition]
     /// The approximate memory use in bytes.
     let size: Int
     /// Computed once, because thousands of subscriptions can share a selector.
@@ -23,15 +24,18 @@ struct Selector: Hashable {
     /// Matches no message. Used for members of queue groups, which receive their messages from the group.
     static var nothing: Selector { Selector(events: [], fields: []) }
 
-    private init(events: Set<String>?, fields: [Field]) {
+    private init(events: Set<String>?, fields: [Field], headers: [HeaderCondition] = []) {
         self.events = events
         self.fields = fields
+        self.headers = headers
+        let headersSize = headers.reduce(0) { $0 + $1.size }
         size =
-            (events ?? []).reduce(0) { $0 + Self.overhead + $1.utf8.count }
+            (events ?? []).reduce(headersSize) { $0 + Self.overhead + $1.utf8.count }
             + fields.reduce(0) { $0 + Self.overhead + $1.key.count + $1.meaning.count }
         var hasher = Hasher()
         hasher.combine(events)
         hasher.combine(fields)
+        hasher.combine(headers)
         hash = hasher.finalize()
     }
 
@@ -44,10 +48,12 @@ struct Selector: Hashable {
         }
         var events: Set<String>?
         var fields: [Field] = []
+        var headers: [HeaderCondition] = []
         for condition in conditions {
             switch condition {
             case .event(let name): events = try Self.events([name], after: events)
             case .anyEvent(let names): events = try Self.events(names, after: events)
+            case .headers(let condition): headers.append(condition)
             case .field(let key, let text):
                 do throws(JSONError) {
                     fields.append(Field(key: Array(key.utf8), meaning: try JSONView(parsing: text).meaning))
@@ -56,7 +62,7 @@ struct Selector: Hashable {
                 }
             }
         }
-        self.init(events: events, fields: fields)
+        self.init(events: events, fields: fields, headers: headers)
     }
 
     private static func events(_ names: [String], after events: Set<String>?) throws(Refusal) -> Set<String> {
@@ -65,18 +71,20 @@ struct Selector: Hashable {
     }
 
     /// Whether every message matches.
-    var isUnconditional: Bool { events == nil && fields.isEmpty }
+    var isUnconditional: Bool { events == nil && fields.isEmpty && headers.isEmpty }
 
     /// A description for operators.
     var description: String {
         let names = events.map { "the event \($0.sorted().prefix(5).map { "\"\($0)\"" }.joined(separator: " or "))" }
         let members = fields.prefix(5).map { "\"\(String(decoding: $0.key, as: UTF8.self))\" as it wants it" }
-        return ((names.map { [$0] } ?? []) + members).joined(separator: " and ")
+        let tags = headers.isEmpty ? [] : ["certain headers"]
+        return ((names.map { [$0] } ?? []) + members + tags).joined(separator: " and ")
     }
 
     /// Whether a message matches. `content` is its parsed payload; nil if the payload is not valid JSON.
     func passes(_ message: Message, _ content: inout JSONMembers?) -> Bool {
         if let events, !events.contains(message.event) { return false }
+        guard headers.allSatisfy({ $0.matches(message) }) else { return false }
         return fields.allSatisfy { content?.meaning(of: $0.key) == $0.meaning }
     }
 
@@ -84,6 +92,7 @@ struct Selector: Hashable {
 
     static func == (left: Selector, right: Selector) -> Bool {
         left.hash == right.hash && left.events == right.events && left.fields == right.fields
+            && left.headers == right.headers
     }
 }
 
@@ -94,6 +103,7 @@ extension Command.Condition {
         case .event(let name): name.utf8.count
         case .anyEvent(let names): names.reduce(0) { $0 + $1.utf8.count }
         case .field(let key, let text): key.utf8.count + text.count
+        case .headers(let condition): condition.size
         }
     }
 }

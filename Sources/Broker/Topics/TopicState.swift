@@ -23,6 +23,8 @@ struct TopicState {
     /// Whether some messages are visible to only some of the topic's readers. This is true for tables with rows that
     /// have restricted readers, and for reports about schedules.
     var isRestricted: Bool
+    /// Whether messages are delivered with their numbers. See ``NumberedHistory``.
+    var isNumbered = false
     /// Whether this is the topic in which queue groups record their progress.
     let holdsGroups: Bool
     /// Whether this is the table of durable consumers.

@@ -240,7 +240,8 @@ package final class GraphQLConversation: Dialect {
             return operation.follows(exactly: topic) ? fail(id, refusal) : []
         case .figures(let report): return [.send(operation.update(report.figures))]
         case .figuresEnded(let refusal): return fail(id, refusal)
-        case .event, .opened, .typing, .request, .work, .consumer, .refused, .tokenExpiring, .draining: return []
+        case .event, .opened, .typing, .request, .work, .consumer, .refused, .tokenExpiring, .draining, .instruction:
+            return []
         }
     }
 
@@ -257,9 +258,7 @@ package final class GraphQLConversation: Dialect {
         case .tokenExpiring(let time):
             return [.send(GraphQLMessage.ping(code: "AUTH_EXPIRING", message: "the token expires soon", time: time))]
         case .event, .gap, .cursor, .subscriptionEnded, .presence, .presenceCount, .typing, .request, .work, .consumer,
-            .figures,
-            .figuresEnded,
-            .draining:
+            .figures, .figuresEnded, .draining, .instruction:
             return []
         }
     }

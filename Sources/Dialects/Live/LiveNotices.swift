@@ -92,6 +92,7 @@ enum LiveNotices {
                 LiveStatus.write(report, to: &writer)
                 writer.endObject()
             }
+        case .instruction: nil
         case .figuresEnded(let refusal):
             frame("error") { writer in
                 for (key, value) in [("error", refusal.sentence), ("code", refusal.code)] {

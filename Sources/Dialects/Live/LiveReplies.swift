@@ -103,7 +103,9 @@ enum LiveReplies {
             writer.integer(Int64(count))
         case .cluster(let view): LiveStatus.write(view, to: &writer)
         case .figures(let report): LiveStatus.write(report, to: &writer)
-        case .history, .row, .topics, .topic, .rows, .presence, .followingFigures, .traced, .pong, .refused: break
+        case .history, .row, .topics, .topic, .rows, .presence, .followingFigures, .traced, .pong, .refused, .numbered,
+            .instructed, .census:
+            break
         }
         writer.endObject()
     }

@@ -173,7 +173,9 @@ package final class NewLoomConversation: TranslatingDialect {
 
     package func encode(_ notice: Notice) -> [UInt8]? {
         switch notice {
-        case .opened, .cursor, .presence, .presenceCount, .request, .work, .consumer, .figures, .figuresEnded: nil
+        case .opened, .cursor, .presence, .presenceCount, .request, .work, .consumer, .figures, .figuresEnded,
+            .instruction:
+            nil
         case .event(let item): encoding.encode(item)
         case .gap(let topic, let gap): NewLoomReplies.gap(topic, gap, endpoint)
         case .subscriptionEnded(let topic, let refusal): NewLoomReplies.error(refusal, about: topic, endpoint)

@@ -173,9 +173,7 @@ package final class RustyDBConversation: Dialect {
             return [.end(branch), .send(replies.refusal(refusal, id: reference.id))]
         case .unsubscribed, .published, .topicCreated, .topicChanged, .topicDestroyed, .topics, .topic, .permission,
             .history, .row, .rows, .queriesCancelled, .presence, .presenceSet, .typingNoted, .requested, .acknowledged,
-            .consumer, .retained,
-            .authenticated, .cluster, .figures, .traced,
-            .pong:
+            .consumer, .retained, .authenticated, .cluster, .figures, .traced, .pong, .numbered, .instructed, .census:
             return [.send(replies.text(reply, to: reference))]
         }
     }
@@ -193,7 +191,7 @@ package final class RustyDBConversation: Dialect {
             subscriptions.remove(branch)
             return [.end(branch), .send(replies.refusal(refusal, id: id))]
         case .event, .opened, .presence, .presenceCount, .typing, .request, .work, .consumer, .refused, .tokenExpiring,
-            .draining:
+            .draining, .instruction:
             return []
         }
     }
@@ -208,8 +206,7 @@ package final class RustyDBConversation: Dialect {
         case .tokenExpiring(let time): return [.send(replies.expiring(time))]
         case .draining(let retryAfter, let nodes): return [.send(replies.draining(retryAfter, nodes))]
         case .event, .gap, .cursor, .subscriptionEnded, .presence, .presenceCount, .typing, .request, .work, .consumer,
-            .figures,
-            .figuresEnded:
+            .figures, .figuresEnded, .instruction:
             return []
         }
     }

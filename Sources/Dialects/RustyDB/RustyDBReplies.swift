@@ -100,8 +100,7 @@ struct RustyDBReplies {
             }
         case .subscribed, .unsubscribed, .topicCreated, .topicChanged, .topicDestroyed, .topics, .topic, .permission,
             .history, .row, .rows, .queriesCancelled, .presence, .presenceSet, .typingNoted, .requested, .acknowledged,
-            .consumer, .retained,
-            .cluster, .figures, .followingFigures, .traced:
+            .consumer, .retained, .cluster, .figures, .followingFigures, .traced, .numbered, .instructed, .census:
             self.refusal(.internal("the broker sent an unexpected reply"), id: id)
         }
     }

@@ -129,7 +129,9 @@ package final class RustyDBWatchConversation: Dialect {
         case .refused(let refusal): return [.send(replies.refusal(refusal, id: nil))]
         case .tokenExpiring(let time): return [.send(replies.expiring(time))]
         case .draining(let retryAfter, let nodes): return [.send(replies.draining(retryAfter, nodes))]
-        case .opened, .presence, .presenceCount, .typing, .request, .work, .consumer, .figures, .figuresEnded: return []
+        case .opened, .presence, .presenceCount, .typing, .request, .work, .consumer, .figures, .figuresEnded,
+            .instruction:
+            return []
         }
     }
 

@@ -209,7 +209,7 @@ package final class SQLatteConversation: Dialect {
         case .tokenExpiring(let time): return [.send(SQLatteReplies.expiring(time))]
         case .draining(let retryAfter, let nodes): return [.send(SQLatteReplies.draining(retryAfter, nodes))]
         case .cursor, .subscriptionEnded, .presence, .presenceCount, .typing, .request, .work, .consumer, .figures,
-            .figuresEnded:
+            .figuresEnded, .instruction:
             return []
         }
     }

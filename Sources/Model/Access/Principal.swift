@@ -8,10 +8,13 @@ package struct Principal: Equatable, Sendable {
     /// The token's `topics` claim. It can only restrict what the roles allow. nil if the token has none.
     package let narrowing: TopicNarrowing?
     /// When the token expires; nil for never.
-    package let expiry: WallTime?
+    package var expiry: WallTime?
     /// Rights on single topics, for example from a signed subscription. They apply whatever the roles and the `topics`
     /// claim allow. The topic's permission mask must still allow the action.
     package var grants: [TopicName: TopicRights] = [:]
+    /// Like ``grants``, but for all topics except system topics. Set by protocols that check each command against their
+    /// own rules. They do not allow requests to responders.
+    package var delegatedRights: TopicRights = []
 
     package init(
         user: String, groups: [String] = [], roles: [String], narrowing: TopicNarrowing? = nil, expiry: WallTime? = nil
@@ -28,6 +31,7 @@ package struct Principal: Equatable, Sendable {
     /// Whether both principals have the same rights. The expiry and the grants do not matter.
     package func hasRights(of other: Principal) -> Bool {
         (user, groups, roles, narrowing) == (other.user, other.groups, other.roles, other.narrowing)
+            && delegatedRights == other.delegatedRights
     }
 }
 

@@ -2,7 +2,7 @@
 package struct TopicRead: Sendable {
     package let topic: TopicName
     package let generation: UInt32
-    package let mode: Mode
+    package private(set) var mode: Mode
     /// The maximum number of messages to return, and the approximate limit on their payload bytes. The first message is
     /// always returned.
     package let messageLimit: Int
@@ -15,6 +15,8 @@ package struct TopicRead: Sendable {
     /// For `following`: the only partition to read; nil for all. The page then includes messages that duplicate those
     /// of other partitions, so that a reader can fetch the very copy that it has delivered on another node.
     package let partition: Partition?
+    /// Set to ask for ``TopicPage/numbers``: the last offsets of all partitions that the reader's event loop has known.
+    package var numberedHeads: Cursor?
 
     /// What to read, and in which order.
     package enum Mode: Sendable {
@@ -26,6 +28,8 @@ package struct TopicRead: Sendable {
         /// `before` is an exclusive upper bound for paging backwards. It works even if the message with that stamp no
         /// longer exists.
         case history(since: ReadStart?, until: WallTime?, before: Stamp? = nil)
+        /// Messages in local sequence order, starting or ending at a number. Needs ``TopicRead/numberedHeads``.
+        case numbered(NumberedRead)
         /// Converts a ``ReadStart`` to a cursor, and lists the gaps after it. Returns no messages.
         case resolve(ReadStart, through: UInt64)
         /// The table row with this key: one message, or none if the row does not exist. Waits until this node has
@@ -49,9 +53,9 @@ package struct TopicRead: Sendable {
 
     /// The same request with another mode.
     package func with(_ mode: Mode) -> TopicRead {
-        TopicRead(
-            topic: topic, generation: generation, mode: mode, messageLimit: messageLimit, byteLimit: byteLimit,
-            isForGroup: isForGroup, waitsForRepairs: waitsForRepairs, partition: partition)
+        var read = self
+        read.mode = mode
+        return read
     }
 }
 
@@ -108,6 +112,11 @@ package struct TopicPage: Sendable {
     package var reached: UInt64
     /// Whether there are more matching messages.
     package var more: Bool
+    /// The number of each message by its local sequence, if the read asked for numbers. See ``Bookmark``.
+    package var numbers: [UInt64: UInt64] = [:]
+    /// For `numbered`: the number of the newest message, or of the published message at which the read started. nil if
+    /// the start is unknown.
+    package var number: UInt64?
 
     package init(
         messages: [Sequenced] = [], gaps: [Gap] = [], forgotten: [Partition] = [], cursor: Cursor = Cursor(),

@@ -6,7 +6,7 @@ package struct Sequenced: Sendable {
     /// The local sequence number. This node numbers all records from 1, both its own and those of its peers.
     package let sequence: UInt64
     package let record: Record
-    private let effect: Effect?
+    private var effect: Effect?
     /// Whether the message must not be delivered: it is a duplicate, has expired, belongs to a deleted topic, or is an
     /// old version of a row.
     package let isSilent: Bool
@@ -27,8 +27,10 @@ package struct Sequenced: Sendable {
     private final class Effect: Sendable {
         let transition: TopicTransition?
         let replacedReaders: FormerReaders?
+        let number: UInt64?
 
-        init(_ transition: TopicTransition?, _ replacedReaders: FormerReaders?) {
+        init(_ transition: TopicTransition?, _ replacedReaders: FormerReaders?, number: UInt64? = nil) {
+            self.number = number
             self.transition = transition
             self.replacedReaders = replacedReaders
         }
@@ -56,6 +58,16 @@ package struct Sequenced: Sendable {
 
     /// The readers of this node's previous version of the row; if nil, `row.former` is used.
     package var replacedReaders: FormerReaders? { effect?.replacedReaders }
+
+    /// The message's number in its topic on this node; nil unless a client has asked for numbers. See ``Bookmark``.
+    package var number: UInt64? { effect?.number }
+
+    /// A copy with a ``number``.
+    package func numbered(_ number: UInt64?) -> Sequenced {
+        var copy = self
+        copy.effect = Effect(transition, replacedReaders, number: number)
+        return copy
+    }
 }
 
 /// A message that a publisher wants to publish.

@@ -299,6 +299,9 @@ struct LogLoop: ~Copyable {
         switch read.mode {
         case .following(let cursor, let after, let through) where after < written && written < through:
             return read.with(.following(cursor: cursor, after: after, through: written))
+        case .numbered(var numbered):
+            numbered.through = min(numbered.through, written)
+            return read.with(.numbered(numbered))
         case .resolve(let start, let through) where written < through:
             return read.with(.resolve(start, through: written))
         case .row(let key, let through) where written < through: return read.with(.row(key, through: written))

@@ -269,9 +269,7 @@ struct RESTEndpoint: Sendable {
         case .row(_, let item): .success { $0.row(item) }
         case .subscribed, .unsubscribed, .topicCreated, .topics, .permission, .rows, .queriesCancelled, .presence,
             .presenceSet, .typingNoted, .requested, .acknowledged, .consumer, .retained, .authenticated, .cluster,
-            .figures,
-            .followingFigures, .traced, .pong,
-            .refused:
+            .figures, .followingFigures, .traced, .pong, .refused, .numbered, .instructed, .census:
             throw unexpected
         }
     }

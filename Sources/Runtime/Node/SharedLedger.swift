@@ -28,6 +28,8 @@ package final class SharedLedger: Sendable {
     private let wakes: Mutex<[Int: @Sendable () -> Void]>
     /// This node in its current epoch.
     let origin: Origin
+    /// The last local sequence number before this run.
+    private let restart: UInt64
 
     private struct State {
         var sequencer: Sequencer
@@ -45,6 +47,7 @@ package final class SharedLedger: Sendable {
         sequencer: Sequencer, loops: Int, clock: @escaping @Sendable () -> WallTime, queues: any RecordQueues
     ) {
         origin = sequencer.origin
+        restart = sequencer.sequence
         state = Mutex(State(sequencer: sequencer, mailboxes: LoopMailboxes(loops: loops), trouble: nil))
         self.clock = clock
         self.queues = queues
@@ -123,8 +126,8 @@ package final class SharedLedger: Sendable {
             for topic in topics { heads[topic.name] = state.sequencer.heads(of: topic.name) }
             return LoopStart(
                 ledger: LoopLedger(shared: self, loop: loop),
-                place: ShardLocation(origin: origin, loop: loop, loops: loops), topics: topics, heads: heads,
-                deliveredThrough: state.sequencer.sequence)
+                place: ShardLocation(origin: origin, loop: loop, loops: loops, restart: restart),
+                topics: topics, heads: heads, deliveredThrough: state.sequencer.sequence)
         }
     }
 

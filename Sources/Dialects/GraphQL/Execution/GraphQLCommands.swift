@@ -151,8 +151,8 @@ extension GraphQLResolved {
         case .topicDestroyed(let name): self = .text(name.text)
         case .refused(let refusal): throw GraphQLError(refusal, at: nil, path: [])
         case .subscribed, .unsubscribed, .permission, .row, .rows, .queriesCancelled, .presence, .presenceSet,
-            .typingNoted,
-            .requested, .acknowledged, .consumer, .retained, .authenticated, .followingFigures, .traced, .pong:
+            .typingNoted, .requested, .acknowledged, .consumer, .retained, .authenticated, .followingFigures, .traced,
+            .pong, .numbered, .instructed, .census:
             throw GraphQLError(GraphQLExecution.unexpectedReply, at: nil, path: [])
         }
     }

@@ -5,6 +5,7 @@ extension Log {
     package func isAhead(_ read: TopicRead) -> Bool {
         switch read.mode {
         case .following(_, _, let through), .resolve(_, let through), .row(_, let through): appendedThrough < through
+        case .numbered(let numbered): appendedThrough < numbered.through
         case .history: false
         }
     }
@@ -24,7 +25,7 @@ extension Log {
         case .following(let cursor, let after, _):
             page = try SubscriberReader(
                 topic: topic, cursor: cursor, after: after, now: now, limits: PageLimits(read),
-                isForGroup: read.isForGroup, only: read.partition
+                isForGroup: read.isForGroup, only: read.partition, numbers: numbers(for: read, in: topic)
             )
             .page(with: &reader, damaged: &damaged)
             if !page.more { page.reached = max(appendedThrough, after) }
@@ -35,6 +36,16 @@ extension Log {
             )
             .page(with: &reader, damaged: &damaged)
             page.reached = appendedThrough
+        case .numbered(let numbered):
+            let (first, count) = start(of: numbered, read, in: topic, at: now)
+            page = first
+            guard count > 0 else { break }
+            page = try SubscriberReader(
+                topic: topic, cursor: first.cursor, after: 0, now: now, limits: PageLimits(read, exactly: count),
+                numbers: numbers(for: read, in: topic)
+            )
+            .page(with: &reader, damaged: &damaged)
+            (page.number, page.reached) = (first.number, first.reached)
         case .resolve(let start, _):
             page = place(of: start, in: topic, read, at: now)
             page.forgotten = forgottenPartitions(in: start, generation: read.generation, of: topic)
@@ -99,9 +110,13 @@ struct PageLimits {
     private let bytes: Int
     private var usedMessages = 0
     private var usedBytes = 0
+    /// Whether the page may end early if it needs many disk reads.
+    let mayEndEarly: Bool
 
-    init(_ read: TopicRead) {
-        messages = max(1, read.messageLimit)
+    /// - Parameter count: how many messages the page must have if they exist and fit; nil to use the read's limit.
+    init(_ read: TopicRead, exactly count: Int? = nil) {
+        messages = max(1, count ?? read.messageLimit)
+        mayEndEarly = count == nil
         bytes = read.byteLimit
     }
 

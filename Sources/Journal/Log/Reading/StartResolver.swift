@@ -12,26 +12,21 @@ struct StartResolver {
         switch start {
         case .beginning:
             for partition in topic.partitions {
-                page.cursor.advance(partition.partition, to: place(in: partition, before: 0))
+                page.cursor.advance(partition.partition, to: partition.offset(before: 0))
             }
         case .time(let time):
             for partition in topic.partitions {
                 let index = partition.firstIndex { $0.time.wall >= time }
-                page.cursor.advance(partition.partition, to: place(in: partition, before: index))
+                page.cursor.advance(partition.partition, to: partition.offset(before: index))
             }
         case .last(let limit):
             let next = newest(limit)
             for (number, partition) in topic.partitions.enumerated() {
-                page.cursor.advance(partition.partition, to: place(in: partition, before: next[number]))
+                page.cursor.advance(partition.partition, to: partition.offset(before: next[number]))
             }
         case .cursor(let cursor): page = advanced(cursor)
         }
         return page
-    }
-
-    /// The offset just before the entry at `index`; the partition's head if there is no such entry.
-    private func place(in partition: PartitionIndex, before index: Int) -> UInt64 {
-        index < partition.count ? partition[index].offset - 1 : partition.head
     }
 
     /// The last offset that this node knows in a partition.
@@ -87,7 +82,7 @@ struct StartResolver {
         for (number, partition) in topic.partitions.enumerated() {
             let seen = page.cursor[partition.partition]
             let next = partition.firstIndex { $0.offset > seen }
-            let place = place(in: partition, before: next)
+            let place = partition.offset(before: next)
             guard place > seen else { continue }
             page.gaps += topic.gaps(
                 of: number, from: seen + 1, to: place, otherwise: topic.ring == nil ? .expired : .overrun)

@@ -7,6 +7,7 @@ struct SubscriberReader {
     private let reason: Gap.Reason
     private let isForGroup: Bool
     private let showsCopies: Bool
+    private let numbers: MessageNumbers?
     private var limits: PageLimits
     private var walks: [Walk] = []
     private var page = TopicPage()
@@ -21,11 +22,12 @@ struct SubscriberReader {
 
     init(
         topic: MessageIndex, cursor: Cursor, after: UInt64, now: WallTime, limits: PageLimits, isForGroup: Bool = false,
-        only: Partition? = nil
+        only: Partition? = nil, numbers: MessageNumbers? = nil
     ) {
         self.topic = topic
         self.isForGroup = isForGroup
         showsCopies = only != nil
+        self.numbers = numbers
         self.now = now
         self.limits = limits
         reason = topic.ring == nil ? .expired : .overrun
@@ -62,7 +64,7 @@ struct SubscriberReader {
             let number = walks[index].partition
             let entry = topic.partitions[number][walks[index].next]
             if isShown(entry) {
-                guard limits.hasRoom(for: entry.payloadSize), !reader.isExhausted else {
+                guard limits.hasRoom(for: entry.payloadSize), !(reader.isExhausted && limits.mayEndEarly) else {
                     page.more = true
                     break
                 }
@@ -82,6 +84,7 @@ struct SubscriberReader {
             walks[index].next += 1
             walks[index].seen = entry.offset
             page.cursor.advance(topic.partitions[number].partition, to: entry.offset)
+            if let numbers, isShown(entry) { page.numbers[entry.sequence] = numbers.number(at: entry.sequence) }
             page.reached = entry.sequence
         }
         // Report gaps before each partition's next message now, because the next page starts after them.

@@ -1,0 +1,95 @@
+import DequeModule
+import Model
+
+/// The order in which a topic's latest messages reached one node. With it, other nodes can convert that node's
+/// bookmarks to cursors after it has failed.
+///
+/// Consecutive messages of one partition share a step, so a topic with one publishing node needs only one.
+package struct ArrivalOrder: Equatable, Sendable {
+    /// The node's last offsets before the first step.
+    private var start: Cursor
+    private var steps = Deque<Step>()
+    /// The node's last offsets after the last step.
+    private var end: Cursor
+
+    /// The maximum number of steps. Older steps are dropped, and their numbers can no longer be converted.
+    package static let stepLimit = 4_096
+
+    private struct Step: Equatable {
+        let partition: Partition
+        var last: UInt64
+        /// Whether it is unknown in which order these messages and those of the adjacent such steps arrived.
+        let isUnordered: Bool
+    }
+
+    package init(from heads: Cursor) { (start, end) = (heads, heads) }
+
+    /// The number of steps and cursor entries, as a measure of memory use.
+    var size: Int { 4 + steps.count + start.entryCount + end.entryCount }
+
+    /// Records that a partition's messages up to an offset have arrived.
+    package mutating func append(_ partition: Partition, through offset: UInt64) {
+        append(Step(partition: partition, last: offset, isUnordered: false))
+    }
+
+    /// Continues with a later part of the same order. Parts in between may be missing.
+    package mutating func append(_ later: ArrivalOrder) {
+        let skipped = later.start.sorted.filter { $0.offset > end[$0.partition] }
+        for (partition, offset) in skipped {
+            append(Step(partition: partition, last: offset, isUnordered: skipped.count > 1))
+        }
+        for step in later.steps { append(step) }
+    }
+
+    private mutating func append(_ step: Step) {
+        guard step.last > end[step.partition] else { return }
+        end.advance(step.partition, to: step.last)
+        if let last = steps.last, last.partition == step.partition, last.isUnordered == step.isUnordered {
+            steps[steps.count - 1].last = step.last
+        } else {
+            steps.append(step)
+        }
+        // `start` must remain a state that the node really had, so unordered steps are dropped together.
+        var isInsideUnordered = false
+        while steps.count > Self.stepLimit || isInsideUnordered, let first = steps.popFirst() {
+            start.advance(first.partition, to: first.last)
+            isInsideUnordered = first.isUnordered && steps.first?.isUnordered == true
+        }
+    }
+
+    /// The messages that certainly have at most this number; nil if the number is older than all steps.
+    ///
+    /// The result is exact if its ``Cursor/messageCount`` equals the number.
+    package func cursor(through number: UInt64) -> Cursor? {
+        guard number >= start.messageCount else { return nil }
+        guard number < end.messageCount else { return end }
+        var (cursor, left) = (start, number - start.messageCount)
+        var beforeUnordered: Cursor?
+        for step in steps {
+            beforeUnordered = step.isUnordered ? beforeUnordered ?? cursor : nil
+            let length = step.last.subtractingWithSaturation(cursor[step.partition])
+            cursor.advance(step.partition, to: cursor[step.partition] + min(length, left))
+            guard length <= left else { return beforeUnordered ?? cursor }
+            left -= length
+        }
+        return cursor
+    }
+
+    func encode(into writer: inout ByteWriter) {
+        start.encode(into: &writer)
+        writer.varint(UInt64(steps.count))
+        for step in steps {
+            writer.partition(step.partition)
+            writer.varint(step.last)
+            writer.u8(step.isUnordered ? 1 : 0)
+        }
+    }
+
+    init(from reader: inout ByteReader) throws(FormatError) {
+        self.init(from: try Cursor.decode(from: &reader))
+        for _ in 0..<(try reader.count(upTo: Self.stepLimit)) {
+            let (partition, last) = (try reader.partition(), try reader.ordinal())
+            append(Step(partition: partition, last: last, isUnordered: try reader.count(upTo: 1) == 1))
+        }
+    }
+}

@@ -1,0 +1,60 @@
+import Model
+
+/// The reads that wait until the bookmark of another run has been converted to a cursor.
+///
+/// A lookup first asks this node. If that gives no exact answer, it asks all other nodes and takes the best answer.
+struct BookmarkLookups {
+    private var lookups: [UInt64: Lookup] = [:]
+
+    /// The maximum number of concurrent lookups. Further reads are refused, and clients try again.
+    private static let limit = 10_000
+    /// How long a lookup waits for other nodes. One of them may have just failed.
+    private static let timeout = Duration.seconds(1)
+
+    struct Lookup {
+        let history: NumberedHistory
+        let bookmark: Bookmark
+        let connection: ConnectionID
+        let reference: RequestReference
+        /// The best answer so far.
+        var cursor: Cursor?
+        /// How many other nodes have not answered; nil until they are asked.
+        var unanswered: Int?
+    }
+
+    var isFull: Bool { lookups.count >= Self.limit }
+
+    mutating func start(_ lookup: Lookup, at place: ShardLocation, _ turn: inout Turn) {
+        let id = RequestID(origin: place.origin, loop: place.loop, number: turn.nextNumber())
+        lookups[id.number] = lookup
+        ask([place.origin.node], id, lookup, &turn)
+    }
+
+    /// Records an answer. Returns the lookup if it is finished.
+    mutating func answered(_ id: RequestID, _ cursor: Cursor?, peers: [NodeID], _ turn: inout Turn) -> Lookup? {
+        guard var lookup = lookups[id.number] else { return nil }
+        if let cursor, cursor.messageCount >= lookup.cursor?.messageCount ?? 0 { lookup.cursor = cursor }
+        let isFirst = lookup.unanswered == nil
+        lookup.unanswered = lookup.unanswered.map { $0 - 1 } ?? peers.count
+        lookups[id.number] = lookup
+        if lookup.cursor?.messageCount == lookup.bookmark.number || lookup.unanswered == 0 {
+            return finish(id.number, &turn)
+        }
+        if isFirst {
+            ask(peers, id, lookup, &turn)
+            turn.schedule(.bookmarkLookup(id.number), at: turn.now.monotonic + Self.timeout)
+        }
+        return nil
+    }
+
+    /// Removes and returns a lookup.
+    mutating func finish(_ number: UInt64, _ turn: inout Turn) -> Lookup? {
+        turn.cancel(.bookmarkLookup(number))
+        return lookups.removeValue(forKey: number)
+    }
+
+    private func ask(_ nodes: [NodeID], _ id: RequestID, _ lookup: Lookup, _ turn: inout Turn) {
+        let message = NumberingMessage.locate(id, lookup.history.topic, lookup.bookmark)
+        for node in nodes { turn.emit(.peerMessage(.numbering(message), to: node, loop: 0)) }
+    }
+}

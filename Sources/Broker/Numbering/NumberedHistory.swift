@@ -1,0 +1,50 @@
+import Model
+
+/// A request for messages with their numbers. See ``Bookmark``.
+///
+/// From then on, the messages that the topic's subscribers receive on this event loop also have a number. Only streams
+/// on disk are numbered.
+package struct NumberedHistory: Sendable {
+    package var topic: TopicName
+    package var start: Start
+    /// At most ``ShardSettings/historyMessages``. With 0, the reply only describes the start.
+    package var limit: Int
+    /// Whether to return the messages just before the start. They are still in ascending order.
+    package var isBackward: Bool
+
+    package enum Start: Sendable {
+        /// A bookmark from any node.
+        case bookmark(Bookmark)
+        case local(NumberedRead.Start)
+    }
+
+    package init(_ topic: TopicName, from start: Start, limit: Int = 0, isBackward: Bool = false) {
+        self.topic = topic
+        self.start = start
+        self.limit = limit
+        self.isBackward = isBackward
+    }
+}
+
+/// The answer to a ``NumberedHistory``.
+package struct NumberedPage: Sendable {
+    /// Its ``TopicPage/number`` is nil if no node could convert the bookmark.
+    package let page: TopicPage
+    /// The place after the newest message.
+    package let newest: Bookmark
+
+    package init(_ page: TopicPage, newest: Bookmark) {
+        self.page = page
+        self.newest = newest
+    }
+}
+
+extension TopicPage {
+    /// The page with its ``numbers`` copied into the messages.
+    var withNumberedMessages: TopicPage {
+        guard !numbers.isEmpty else { return self }
+        var page = self
+        page.messages = messages.map { $0.numbered(numbers[$0.sequence]) }
+        return page
+    }
+}

@@ -1,0 +1,61 @@
+import Model
+
+/// What nodes tell each other so that one can continue from another's ``Bookmark``.
+package enum NumberingMessage: Sendable {
+    /// Reports in which order an event loop has received a topic's latest messages.
+    case order(TopicName, issuer: Partition, loop: Int, ArrivalOrder)
+    /// Asks for the cursor of a bookmark.
+    case locate(RequestID, TopicName, Bookmark)
+    /// Answers with the messages that the bookmark certainly covers; nil if the node cannot tell.
+    case located(RequestID, Cursor?)
+
+    func encode(into writer: inout ByteWriter) {
+        switch self {
+        case .order(let topic, let issuer, let loop, let order):
+            writer.u8(0)
+            writer.string(topic.text)
+            writer.partition(issuer)
+            writer.varint(UInt64(loop))
+            order.encode(into: &writer)
+        case .locate(let id, let topic, let bookmark):
+            writer.u8(1)
+            writer.request(id)
+            writer.string(topic.text)
+            writer.partition(bookmark.issuer)
+            writer.varint(bookmark.number)
+        case .located(let id, let cursor):
+            writer.u8(cursor == nil ? 2 : 3)
+            writer.request(id)
+            cursor?.encode(into: &writer)
+        }
+    }
+
+    init(from reader: inout ByteReader) throws(FormatError) {
+        switch try reader.u8() {
+        case 0:
+            let (topic, issuer) = (try reader.topicName(), try reader.partition())
+            let loop = try reader.count(upTo: ConnectionAddress.loopLimit)
+            self = .order(topic, issuer: issuer, loop: loop, try ArrivalOrder(from: &reader))
+        case 1:
+            let (id, topic) = (try reader.request(), try reader.topicName())
+            self = .locate(id, topic, Bookmark(issuer: try reader.partition(), number: try reader.varint()))
+        case 2: self = .located(try reader.request(), nil)
+        case 3: self = .located(try reader.request(), try Cursor.decode(from: &reader))
+        case let kind: throw .invalid("numbering message kind \(kind)")
+        }
+    }
+}
+
+extension ByteWriter {
+    mutating func partition(_ partition: Partition) {
+        u64(partition.origin.node.rawValue)
+        u64(partition.origin.epoch.rawValue)
+        varint(UInt64(partition.generation))
+    }
+}
+
+extension ByteReader {
+    mutating func partition() throws(FormatError) -> Partition {
+        Partition(origin: try origin(), generation: UInt32(try count(upTo: Int(UInt32.max))))
+    }
+}

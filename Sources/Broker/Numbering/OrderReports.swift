@@ -1,0 +1,98 @@
+import Model
+
+/// Tells the other nodes in which order this loop receives the messages of its numbered topics.
+struct OrderReports {
+    private var unsent: [TopicName: (generation: UInt32, order: ArrivalOrder)] = [:]
+    /// The topics that were reported since the last renewal.
+    private var reported: Set<TopicName> = []
+    /// The topics whose reports must be repeated.
+    private var renewals: Set<TopicName> = []
+    private var lastSent = MonotonicTime.zero
+
+    /// The minimum time between reports. If the node fails, its clients may get the messages of this period twice.
+    private static let pause = Duration.milliseconds(5)
+    /// How often a topic with subscribers is reported even without new messages, so that peers do not forget it.
+    static let renewalInterval = Duration.seconds(300)
+
+    /// Starts a report with the topic's current offsets, unless one is waiting to be sent.
+    mutating func begin(_ topic: TopicState, _ turn: inout Turn) {
+        guard unsent[topic.name]?.generation != topic.definition.generation else { return }
+        if unsent.isEmpty { turn.schedule(.orderReports, at: lastSent + Self.pause) }
+        if reported.isEmpty { turn.schedule(.orderRenewal, at: turn.now.monotonic + Self.renewalInterval) }
+        unsent[topic.name] = (topic.definition.generation, ArrivalOrder(from: topic.heads))
+        reported.insert(topic.name)
+    }
+
+    /// Records a message. The topic's heads must not include it yet.
+    mutating func append(_ partition: Partition, _ offset: UInt64, to topic: TopicState, _ turn: inout Turn) {
+        begin(topic, &turn)
+        unsent[topic.name]?.order.append(partition, through: offset)
+    }
+
+    /// Reports again all topics that still have subscribers.
+    mutating func renew(_ turn: inout Turn) {
+        guard !reported.isEmpty else { return }
+        renewals.formUnion(reported)
+        reported = []
+        turn.schedule(.orderReports, at: lastSent + Self.pause)
+    }
+
+    /// Sends the waiting reports, and at most `limit` renewals.
+    mutating func send(
+        to nodes: [NodeID], from place: ShardLocation, _ topics: Topics, renewing limit: Int, _ turn: inout Turn
+    ) {
+        for name in Array(renewals.prefix(limit)) {
+            renewals.remove(name)
+            if let topic = topics[name], topic.isNumbered, topic.followerCount > 0 { begin(topic, &turn) }
+        }
+        for (name, report) in unsent.sorted(by: { $0.key < $1.key }) {
+            let issuer = Partition(origin: place.origin, generation: report.generation)
+            let message = NumberingMessage.order(name, issuer: issuer, loop: place.loop, report.order)
+            for node in nodes { turn.emit(.peerMessage(.numbering(message), to: node, loop: 0)) }
+        }
+        (unsent, lastSent) = ([:], turn.now.monotonic)
+        turn.schedule(.orderReports, at: renewals.isEmpty ? .distantFuture : lastSent + Self.pause)
+    }
+}
+
+/// The arrival orders that other nodes have reported. The first event loop of each node keeps them.
+///
+/// There are two tables. When the newer one is full or old, it replaces the older one. This drops the orders that were
+/// not reported in the meantime.
+struct PeerOrders {
+    /// The orders of each topic and node, by event loop.
+    private var newer: [Key: [Int: ArrivalOrder]] = [:]
+    private var older: [Key: [Int: ArrivalOrder]] = [:]
+    private var newerSize = 0
+    private var newerSince = MonotonicTime.zero
+
+    /// The maximum ``ArrivalOrder/size`` of a table: about 40 MB.
+    private static let sizeLimit = 1_000_000
+    private static let ageLimit = Duration.seconds(3_600)
+
+    private struct Key: Hashable {
+        let topic: TopicName
+        let issuer: Partition
+    }
+
+    mutating func append(
+        _ report: ArrivalOrder, of topic: TopicName, from issuer: Partition, loop: Int, at now: MonotonicTime
+    ) {
+        if newerSize > Self.sizeLimit || now - newerSince > Self.ageLimit {
+            (older, newer, newerSize, newerSince) = (newer, [:], 0, now)
+        }
+        let key = Key(topic: topic, issuer: issuer)
+        newerSize -= newer[key]?[loop]?.size ?? 0
+        var order = newer[key]?.removeValue(forKey: loop) ?? older[key]?.removeValue(forKey: loop) ?? report
+        order.append(report)
+        newerSize += order.size
+        newer[key, default: [:]][loop] = order
+    }
+
+    /// The messages that a bookmark certainly covers; nil if that is unknown.
+    func cursor(of bookmark: Bookmark, in topic: TopicName) -> Cursor? {
+        let key = Key(topic: topic, issuer: bookmark.issuer)
+        let orders = [newer[key], older[key]].flatMap { ($0 ?? [:]).values }
+        return orders.compactMap { $0.cursor(through: bookmark.number) }.max { $0.messageCount < $1.messageCount }
+    }
+}

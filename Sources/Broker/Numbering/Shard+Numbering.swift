@@ -1,0 +1,128 @@
+import Model
+
+/// The parts of a shard that serve ``Bookmark``s.
+struct Numbering {
+    var reports = OrderReports()
+    var peerOrders = PeerOrders()
+    var lookups = BookmarkLookups()
+}
+
+extension Shard {
+    mutating func readNumbered(
+        _ history: NumberedHistory, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let connection = sessions[sessionIndex].connection
+        deliver(ledger.drainMailbox(), &turn)
+        guard let topic = authorize(.read, history.topic, reference, sessionIndex, &turn) else { return }
+        let definition = topics[topic].definition
+        guard definition.kind == .stream, definition.durability == .disk else {
+            let reason = "topic \"\(history.topic)\" is not a stream on disk, so its messages have no numbers"
+            return turn.refuse(.notSupported(reason), connection, reference)
+        }
+        topics[topic].isNumbered = true
+        if topics[topic].followerCount > 0 { numbering.reports.begin(topics[topic], &turn) }
+        let start: NumberedRead.Start
+        switch history.start {
+        case .local(let local): start = local
+        case .bookmark(let bookmark) where bookmark.issuer.generation != definition.generation:
+            return answerNumbered(TopicPage(), history.topic, definition.generation, connection, reference, &turn)
+        case .bookmark(let bookmark) where bookmark.issuer.origin == place.origin || bookmark.number == 0:
+            start = .number(bookmark.number)
+        case .bookmark(let bookmark):
+            guard !numbering.lookups.isFull else { return turn.refuse(.rateLimited, connection, reference) }
+            sessions[sessionIndex].deferReply()
+            let lookup = BookmarkLookups.Lookup(
+                history: history, bookmark: bookmark, connection: connection, reference: reference)
+            return numbering.lookups.start(lookup, at: place, &turn)
+        }
+        let read = numberedRead(topics[topic], from: start, limit: history.limit, isBackward: history.isBackward)
+        let purpose = ReadPurpose.numbered(connection, reference, history.topic, generation: definition.generation)
+        answer(reference, by: read, for: purpose, sessionIndex, &turn)
+    }
+
+    private func numberedRead(
+        _ topic: TopicState, from start: NumberedRead.Start, limit: Int = 0, isBackward: Bool = false
+    ) -> TopicRead {
+        var read = TopicRead(
+            topic: topic.name, generation: topic.definition.generation,
+            mode: .numbered(NumberedRead(start: start, isBackward: isBackward, through: topic.lastSequence)),
+            messageLimit: min(max(0, limit), settings.historyMessages), byteLimit: settings.historyBytes)
+        read.numberedHeads = topic.heads
+        return read
+    }
+
+    mutating func answerNumbered(
+        _ page: TopicPage, _ name: TopicName, _ generation: UInt32, _ connection: ConnectionID,
+        _ reference: RequestReference, _ turn: inout Turn
+    ) {
+        guard let topic = topics[name], topic.definition.generation == generation else {
+            return turn.refuse(.topicUnknown(name), connection, reference)
+        }
+        let issuer = Partition(origin: place.origin, generation: generation)
+        let newest = Bookmark(issuer: issuer, number: topic.heads.messageCount)
+        turn.answer(.numbered(NumberedPage(page, newest: newest)), connection, reference)
+    }
+
+    /// Returns a new message of a numbered topic with its number. The topic's heads must not include it yet.
+    mutating func numbered(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Sequenced
+    {
+        let partition = item.record.partition(of: message)
+        if topics[topic].followerCount > 0, !peers.runs.isEmpty {
+            numbering.reports.append(partition, message.offset, to: topics[topic], &turn)
+        }
+        let added = message.offset.subtractingWithSaturation(topics[topic].heads[partition])
+        return item.numbered(topics[topic].heads.messageCount.addingWithSaturation(added))
+    }
+
+    // MARK: Bookmarks of other runs
+
+    mutating func sendOrderReports(_ turn: inout Turn) {
+        numbering.reports.send(to: peers.reachable, from: place, topics, renewing: settings.topicsPerTurn, &turn)
+    }
+
+    mutating func receive(_ message: NumberingMessage, _ turn: inout Turn) {
+        switch message {
+        case .order(let topic, let issuer, let loop, let order):
+            numbering.peerOrders.append(order, of: topic, from: issuer, loop: loop, at: turn.now.monotonic)
+        case .locate(let id, let topic, let bookmark): locate(bookmark, in: topic, for: id, &turn)
+        case .located(let id, let cursor):
+            guard id.origin == place.origin else { return }
+            continueRead(after: numbering.lookups.answered(id, cursor, peers: peers.reachable, &turn), &turn)
+        }
+    }
+
+    /// Converts a bookmark. This node's own are converted by its log, all others by the orders that peers reported.
+    private mutating func locate(_ bookmark: Bookmark, in name: TopicName, for id: RequestID, _ turn: inout Turn) {
+        let issuer = bookmark.issuer.origin
+        guard issuer.node == place.origin.node else {
+            return sendLocation(numbering.peerOrders.cursor(of: bookmark, in: name), to: id, &turn)
+        }
+        deliver(ledger.drainMailbox(), &turn)
+        guard let topic = topics[name], topic.definition.generation == bookmark.issuer.generation else {
+            return sendLocation(nil, to: id, &turn)
+        }
+        let start: NumberedRead.Start =
+            issuer == place.origin
+            ? .number(bookmark.number)
+            : .formerNumber(bookmark.number, issuer.epoch, current: place.origin, restart: place.restart)
+        let read = turn.newRead(for: .bookmark(id))
+        turn.emit(.read(read, numberedRead(topic, from: start)))
+    }
+
+    func sendLocation(_ cursor: Cursor?, to id: RequestID, _ turn: inout Turn) {
+        turn.emit(.peerMessage(.numbering(.located(id, cursor)), to: id.origin.node, loop: id.loop))
+    }
+
+    /// Continues the read of a lookup that has finished.
+    mutating func continueRead(after lookup: BookmarkLookups.Lookup?, _ turn: inout Turn) {
+        guard let lookup, let sessionIndex = sessions.index(of: lookup.connection) else { return }
+        sessions[sessionIndex].completeDeferredReply()
+        var history = lookup.history
+        let generation = lookup.bookmark.issuer.generation
+        guard let cursor = lookup.cursor, topics[history.topic]?.definition.generation == generation else {
+            return answerNumbered(TopicPage(), history.topic, generation, lookup.connection, lookup.reference, &turn)
+        }
+        history.start = .local(.cursor(cursor))
+        readNumbered(history, lookup.reference, sessionIndex, &turn)
+    }
+}

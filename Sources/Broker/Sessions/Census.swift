@@ -1,0 +1,140 @@
+import Model
+
+/// The clients of one node and the topics that they follow.
+package struct NodeCensus: Sendable {
+    package let origin: Origin
+    package let version: String
+    package fileprivate(set) var clients: UInt64 = 0
+    package fileprivate(set) var subscribers: [TopicName: UInt64] = [:]
+    fileprivate var knownUsers = KnownUsers()
+    fileprivate var answeredLoops = 0
+
+    /// The number of users. Above ``UserList/limit`` per event loop, a user counts once for each loop.
+    package var users: Int { knownUsers.users(of: origin.node, upTo: 0).count }
+}
+
+/// One part of an event loop's answer to a census.
+package struct CensusReport: Sendable {
+    let id: RequestID
+    let users: UserList
+    var version = Version.text
+    /// The number of event loops on the node.
+    let loops: Int
+    /// The loop's number of clients; nil if more parts follow.
+    var clients: UInt64?
+    var subscribers: [TopicName: UInt64] = [:]
+
+    /// The maximum number of topics in one part.
+    static let topicLimit = 1_000
+}
+
+extension CensusReport {
+    func encode(into writer: inout ByteWriter) {
+        writer.request(id)
+        writer.users(users)
+        writer.string(version)
+        writer.varint(UInt64(loops))
+        writer.u8(clients == nil ? 0 : 1)
+        if let clients { writer.varint(clients) }
+        writer.varint(UInt64(subscribers.count))
+        for (topic, count) in subscribers {
+            writer.string(topic.text)
+            writer.varint(count)
+        }
+    }
+
+    init(from reader: inout ByteReader) throws(FormatError) {
+        (id, users) = (try reader.request(), try reader.users())
+        version = try reader.string()
+        loops = try reader.count(upTo: ConnectionAddress.loopLimit + 1)
+        if try reader.count(upTo: 1) == 1 { clients = try reader.varint() }
+        for _ in 0..<(try reader.count(upTo: Self.topicLimit)) {
+            let topic = try reader.topicName()
+            subscribers[topic] = try reader.varint()
+        }
+    }
+}
+
+/// The censuses that wait for the answers of all event loops in the cluster.
+struct Censuses {
+    private var pending: [UInt64: Pending] = [:]
+
+    /// The maximum number of concurrent censuses. Further ones are refused.
+    private static let limit = 8
+    /// Nodes that have not answered after this time are left out.
+    private static let timeout = Duration.seconds(3)
+
+    private struct Pending {
+        let connection: ConnectionID
+        let reference: RequestReference
+        var unanswered: Set<NodeID>
+        var nodes: [NodeID: NodeCensus] = [:]
+    }
+
+    /// Returns the number of a new census; nil if too many are running.
+    mutating func start(
+        asking nodes: [NodeID], _ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn
+    ) -> UInt64? {
+        guard pending.count < Self.limit else { return nil }
+        let number = turn.nextNumber()
+        pending[number] = Pending(connection: connection, reference: reference, unanswered: Set(nodes))
+        turn.schedule(.census(number), at: turn.now.monotonic + Self.timeout)
+        return number
+    }
+
+    mutating func receive(_ report: CensusReport, _ sessions: inout Sessions, _ turn: inout Turn) {
+        let (number, origin) = (report.id.number, report.users.origin)
+        guard pending[number]?.unanswered.contains(origin.node) == true else { return }
+        var node =
+            pending[number]?.nodes.removeValue(forKey: origin.node)
+            ?? NodeCensus(origin: origin, version: report.version)
+        node.subscribers.merge(report.subscribers) { $0.addingWithSaturation($1) }
+        if let clients = report.clients {
+            node.clients = node.clients.addingWithSaturation(clients)
+            node.knownUsers.note(report.users)
+            node.answeredLoops += 1
+        }
+        pending[number]?.nodes[origin.node] = node
+        if node.answeredLoops == report.loops { pending[number]?.unanswered.remove(origin.node) }
+        if pending[number]?.unanswered.isEmpty == true { finish(number, &sessions, &turn) }
+    }
+
+    /// Replies with the nodes that have answered completely.
+    mutating func finish(_ number: UInt64, _ sessions: inout Sessions, _ turn: inout Turn) {
+        turn.cancel(.census(number))
+        guard let census = pending.removeValue(forKey: number), sessions.index(of: census.connection) != nil else {
+            return
+        }
+        sessions.completeDeferredReply(of: census.connection)
+        let nodes = census.nodes.values.filter { !census.unanswered.contains($0.origin.node) }
+        turn.answer(.census(nodes.sorted { $0.origin < $1.origin }), census.connection, census.reference)
+    }
+}
+
+extension Shard {
+    mutating func startCensus(_ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+        let connection = sessions[sessionIndex].connection
+        if let refusal = access.monitoringRefusal(for: sessions[sessionIndex].principal) {
+            return turn.refuse(refusal, connection, reference)
+        }
+        guard let number = censuses.start(asking: [place.origin.node] + peers.reachable, connection, reference, &turn)
+        else { return turn.refuse(.rateLimited, connection, reference) }
+        sessions[sessionIndex].deferReply()
+        sendToAllLoops(.census(RequestID(origin: place.origin, loop: place.loop, number: number)), &turn)
+    }
+
+    func answerCensus(_ id: RequestID, _ turn: inout Turn) {
+        forwardToOtherLoops(.census(id), &turn)
+        let (names, count) = sessions.users
+        let users = UserList(origin: place.origin, loop: place.loop, names: names, count: count)
+        var report = CensusReport(id: id, users: users, loops: place.loops)
+        for (topic, count) in topics.followerCounts {
+            report.subscribers[topic] = count
+            guard report.subscribers.count == CensusReport.topicLimit else { continue }
+            turn.emit(.peerMessage(.counted(report), to: id.origin.node, loop: id.loop))
+            report.subscribers = [:]
+        }
+        report.clients = UInt64(sessions.clientCount)
+        turn.emit(.peerMessage(.counted(report), to: id.origin.node, loop: id.loop))
+    }
+}

@@ -1,0 +1,60 @@
+import Model
+
+/// A condition on the headers of a message. Reserved headers count as missing.
+package indirect enum HeaderCondition: Hashable, Sendable {
+    /// The header exists, and its value passes the test.
+    case header(String, Test)
+    case all([HeaderCondition])
+    case any([HeaderCondition])
+    case not(HeaderCondition)
+
+    package enum Test: Hashable, Sendable {
+        case exists
+        case isOneOf(Set<[UInt8]>)
+        case starts(with: [UInt8])
+        case ends(with: [UInt8])
+        case contains([UInt8])
+        /// The value is a number in this range.
+        case isWithin(ClosedRange<Double>)
+    }
+
+    /// Longer values pass no test except ``Test/exists``. This bounds the work for each subscriber.
+    private static let valueLimit = 1_024
+
+    package func matches(_ message: Message) -> Bool {
+        switch self {
+        case .all(let conditions): return conditions.allSatisfy { $0.matches(message) }
+        case .any(let conditions): return conditions.contains { $0.matches(message) }
+        case .not(let condition): return !condition.matches(message)
+        case .header(let name, let test):
+            guard let value = message.headers.first(where: { $0.name == name && !$0.isReserved })?.value else {
+                return false
+            }
+            guard value.count <= Self.valueLimit else { return test == .exists }
+            return switch test {
+            case .exists: true
+            case .isOneOf(let values): values.contains(value)
+            case .starts(let prefix): value.starts(with: prefix)
+            case .ends(let suffix): value.suffix(suffix.count).elementsEqual(suffix)
+            case .contains(let part): value.contains(part)
+            case .isWithin(let range): Double(String(decoding: value, as: UTF8.self)).map(range.contains) ?? false
+            }
+        }
+    }
+
+    /// The approximate memory use in bytes.
+    var size: Int {
+        let overhead = 48
+        switch self {
+        case .all(let conditions), .any(let conditions): return conditions.reduce(overhead) { $0 + $1.size }
+        case .not(let condition): return overhead + condition.size
+        case .header(let name, let test):
+            let size = overhead + name.utf8.count
+            return switch test {
+            case .exists, .isWithin: size
+            case .isOneOf(let values): values.reduce(size) { $0 + overhead + $1.count }
+            case .starts(let part), .ends(let part), .contains(let part): size + part.count
+            }
+        }
+    }
+}

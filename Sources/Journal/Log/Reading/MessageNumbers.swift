@@ -1,0 +1,101 @@
+import Model
+
+/// Converts between the numbers of a topic's messages and cursors. See ``Bookmark``.
+///
+/// Numbers are not stored. They follow from the offsets and local sequence numbers in the index. If entries are missing
+/// from the index, conversions round so that a reader gets a message twice instead of missing it.
+struct MessageNumbers {
+    private let topic: MessageIndex
+    /// The last offsets of the partitions that the log has forgotten. Their messages still count.
+    private let forgotten: Cursor
+
+    /// - Parameter heads: the last offsets of all partitions that this process has known.
+    init(topic: MessageIndex, heads: Cursor, epochs: Epochs) {
+        self.topic = topic
+        forgotten = Cursor(
+            heads.offsets.filter { partition, _ in
+                guard let last = epochs.forgotten[partition.origin.node] else { return false }
+                return partition.origin.epoch <= last && topic.number(known: partition) == nil
+            })
+    }
+
+    /// How many messages had arrived at a local sequence number.
+    func number(at sequence: UInt64) -> UInt64 {
+        topic.partitions.reduce(forgotten.messageCount) { sum, partition in
+            let next = partition.firstIndex { $0.sequence > sequence }
+            let isInside = next > 0 && next < partition.count
+            return sum.addingWithSaturation(isInside ? partition[next - 1].offset : partition.offset(before: next))
+        }
+    }
+
+    /// The number of a published message.
+    func number(of receipt: Receipt) -> UInt64 {
+        guard let partition = topic.number(known: receipt.partition).map({ topic.partitions[$0] }) else { return 0 }
+        let index = partition.firstIndex { $0.offset >= receipt.offset }
+        if index < partition.count, partition[index].offset == receipt.offset {
+            return number(at: partition[index].sequence)
+        }
+        // Retention has already dropped the message. The later messages that it has dropped must not count.
+        let later = partition.offset(before: index).subtractingWithSaturation(receipt.offset)
+        return number(at: receipt.sequence).subtractingWithSaturation(later)
+    }
+
+    /// The cursor just before the retained messages that arrived after a local sequence number.
+    func cursor(at sequence: UInt64) -> Cursor {
+        var cursor = Cursor()
+        for partition in topic.partitions {
+            let next = partition.firstIndex { $0.sequence > sequence }
+            cursor.advance(partition.partition, to: partition.offset(before: next))
+        }
+        return cursor
+    }
+
+    /// The cursor of a reader that has seen the messages up to a number, but none after the local sequence `limit`.
+    func cursor(through number: UInt64, notAfter limit: UInt64) -> Cursor {
+        func isSeen(_ sequence: UInt64) -> Bool {
+            cursor(at: sequence).messageCount.addingWithSaturation(forgotten.messageCount) <= number
+        }
+        // Retention has dropped messages after the number. A read from the very start reports them as a gap.
+        guard isSeen(0) else { return Cursor() }
+        var (low, high) = (UInt64(0), limit)
+        while low < high {
+            let middle = high - (high - low) / 2
+            if isSeen(middle) { low = middle } else { high = middle - 1 }
+        }
+        var seen = cursor(at: low)
+        // Retention goes by time, so it can drop a message that arrived late before the reader has seen it.
+        for partition in topic.partitions where partition.droppedSequence > low {
+            seen.rewind(partition.partition, before: partition.droppedThrough)
+        }
+        return seen
+    }
+
+    /// Removes the partitions that the log has forgotten from a cursor that has read them to the end.
+    func withoutForgotten(_ cursor: Cursor) -> Cursor {
+        Cursor(cursor.offsets.filter { forgotten[$0.key] != $0.value })
+    }
+
+    /// The cursor from which the newest messages before `end` fill a page, and how many messages these are.
+    func page(before end: Cursor, limits: PageLimits, at now: WallTime) -> (start: Cursor, count: Int) {
+        var (limits, count) = (limits, 0)
+        var next = topic.partitions.map { partition in partition.firstIndex { $0.offset > end[partition.partition] } }
+        var first = UInt64.max
+        func last(_ index: Int) -> Entry { topic.partitions[index][next[index] - 1] }
+        while let index = next.indices.filter({ next[$0] > 0 }).max(by: { last($0).sequence < last($1).sequence }) {
+            let entry = last(index)
+            if !entry.isExpired(at: now), entry.flags.isDisjoint(with: [.hiddenFromSubscribers, .damaged]) {
+                guard limits.hasRoom(for: entry.payloadSize) else { break }
+                limits.countMessage(entry.payloadSize)
+                count += 1
+            }
+            first = entry.sequence
+            next[index] -= 1
+        }
+        return (cursor(at: first - 1), count)
+    }
+}
+
+extension PartitionIndex {
+    /// The offset just before the entry at `index`; the partition's head if there is no such entry.
+    func offset(before index: Int) -> UInt64 { index < count ? self[index].offset - 1 : head }
+}

@@ -1,0 +1,50 @@
+/// A reader's place in a topic as one number, for protocols whose clients cannot keep a ``Cursor``.
+///
+/// Each node numbers a topic's messages from 1, in the order in which they reached it. A message's number is therefore
+/// the sum of the node's last offsets in all partitions, just after the message arrived. Nodes can receive messages in
+/// different orders, so a number is valid only together with the node that assigned it.
+package struct Bookmark: Equatable, Sendable {
+    /// The run of the node that assigned the number, and the generation of the topic.
+    package let issuer: Partition
+    /// The reader has seen all messages up to this number.
+    package var number: UInt64
+
+    package init(issuer: Partition, number: UInt64) {
+        self.issuer = issuer
+        self.number = number
+    }
+}
+
+/// A read that returns messages in this node's order, with their numbers. See ``Bookmark``.
+package struct NumberedRead: Sendable {
+    package let start: Start
+    /// Whether to return the messages just before the start. They are still in ascending order.
+    package let isBackward: Bool
+    /// The read waits until this node has appended everything up to this local sequence number.
+    package var through: UInt64
+
+    /// A place between two messages.
+    package enum Start: Sendable {
+        case oldest
+        case newest
+        case cursor(Cursor)
+        /// After the message with this number.
+        case number(UInt64)
+        /// After the message that an earlier run of this node gave this number. The `current` run started after the
+        /// local sequence number `restart`.
+        case formerNumber(UInt64, Epoch, current: Origin, restart: UInt64)
+        /// After a message that was just published.
+        case message(Receipt)
+    }
+
+    package init(start: Start, isBackward: Bool, through: UInt64) {
+        self.start = start
+        self.isBackward = isBackward
+        self.through = through
+    }
+}
+
+extension Cursor {
+    /// The sum of all offsets. Summary entries do not count.
+    package var messageCount: UInt64 { offsets.values.reduce(0) { $0.addingWithSaturation($1) } }
+}
