@@ -58,6 +58,8 @@ data: /var/lib/roost
 #anonymous: user
 # The role of tokens that contain no role.
 #token-role: user
+# For Centrifugo's clients: its configuration file (example), and when a publish is answered.
+#centrifugo: {config: /etc/roost/centrifugo.json, ack: replicated}
 # The roles (example): which actions each role allows, and on which topics.
 #roles:
 #  guest: {read: ["news/#"]}

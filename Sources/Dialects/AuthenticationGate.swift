@@ -10,6 +10,8 @@ package struct AuthenticationGate: Sendable {
     package static let messageLimit = 20_480
     /// The size limit of all text messages before authentication together: 256 KiB.
     package static let totalLimit = 262_144
+    /// Lets all messages pass, for conversations that refuse early messages themselves. The size limits still apply.
+    static let open = AuthenticationGate(key: "", allowed: [])
 
     /// The key in the envelope that holds the message's type, such as `method`.
     private let key: StaticString
@@ -26,7 +28,8 @@ package struct AuthenticationGate: Sendable {
     /// Also returns nil if the message has no valid envelope. The conversation then refuses it in the protocol's
     /// format.
     func refusal(of text: [UInt8]) -> Request? {
-        guard let fields = try? JSONView(parsing: text).fields([key, "id"]), let type = fields[0]?.string,
+        guard !allowed.isEmpty, let fields = try? JSONView(parsing: text).fields([key, "id"]),
+            let type = fields[0]?.string,
             !allowed.contains(type)
         else { return nil }
         let id: [UInt8]? = fields[1].flatMap { id in

@@ -105,7 +105,7 @@ extension Dialect {
 /// A conversation that streams events in one HTTP response. After its request, the client only reads.
 ///
 /// ``Dialect/encoding`` encodes the body of a message once for all receivers. Each receiver gets its own ending.
-package protocol StreamDialect: TranslatingDialect {
+package protocol StreamDialect: Dialect {
     static var contentType: String { get }
 
     /// The first bytes of the response body.

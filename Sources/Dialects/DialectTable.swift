@@ -11,6 +11,9 @@ package struct ConversationContext: Sendable {
     package var subprotocol: String?
     /// The limits of one GraphQL request.
     package var graphQL = GraphQLLimits()
+    package var centrifugo: (any CentrifugoAuthority)?
+    /// Whether the page that opened the connection may act without a token. True for clients that are not browsers.
+    package var isOriginAllowed = true
 
     /// - Parameter limits: the limits to announce to clients; `nil` to announce none.
     package init(
@@ -84,6 +87,10 @@ package enum DialectTable {
         case "/ws/streams", "/ws/streams/": WebSocketEndpoint { _ in NewLoomConversation(.streams) }
         case "/graphql/ws":
             WebSocketEndpoint(subprotocols: [GraphQLConversation.subprotocol]) { GraphQLConversation($0) }
+        case "/connection/websocket":
+            WebSocketEndpoint(subprotocols: CentrifugoConversation.subprotocols) {
+                CentrifugoConversation($0, query: query)
+            }
         case "/api/v1/stream": WebSocketEndpoint { RustyDBConversation($0) }
         case "/api/v1/metrics/stream": WebSocketEndpoint { RustyDBConversation($0, follows: .figures) }
         case let path where RustyDBWatchConversation.collection(in: path) != nil:
@@ -113,6 +120,7 @@ package enum DialectTable {
     package static func stream(forPath path: String) -> StreamOpening? {
         switch path {
         case "/events": { EventStreamConversation.open($0, $1) }
+        case "/connection/uni_sse": { CentrifugoConversation.open($0, $1) }
         default: nil
         }
     }

@@ -7,12 +7,13 @@ import Testing
 /// Opens an event stream with these query parameters. The test supplies the shard's replies.
 private func stream(
     _ items: [String: String] = [:], lastEventID: String? = nil
-) -> Result<any StreamDialect, Refusal> {
+) -> Result<EventStreamConversation, Refusal> {
     guard let open = DialectTable.stream(forPath: "/events") else { preconditionFailure("/events is an endpoint") }
     let request = StreamRequest(
         query: { items[$0] }, lastEventID: lastEventID, time: WallTime(milliseconds: 1_769_860_700_000),
         retryAfter: .milliseconds(1_234))
     return open(ConversationContext(node: "node-a", cluster: "roost") { time.wall }, request)
+        .map { $0 as! EventStreamConversation }
 }
 
 private func text(_ bytes: [UInt8]) -> String { String(decoding: bytes, as: UTF8.self) }
@@ -22,7 +23,7 @@ private func id(in text: String) -> String? {
     text.split(separator: "\n").last { $0.hasPrefix("id: ") }.map { String($0.dropFirst(4)) }
 }
 
-extension StreamDialect {
+extension EventStreamConversation {
     /// Confirms all subscriptions, and returns the resulting id.
     fileprivate func live(_ cursors: [(topic: TopicName, cursor: Cursor)]) -> String? {
         var said = ""

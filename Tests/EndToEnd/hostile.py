@@ -11,9 +11,10 @@ import sys
 import threading
 import time
 
+from centrifugo import hostile_commands
 from cluster import Node
 from crowd import address, reset, upgrade
-from hostile_inputs import STREAMS, TABLE, Inputs, Known, quoted
+from hostile_inputs import STREAMS, TABLE, Inputs, Known, quoted, written
 from mqtt import hostile_packets
 from wire import masked
 
@@ -26,6 +27,7 @@ ENDPOINTS = {
     "/api/v1/metrics/stream": ("rusty", 1), "/api/v1/documents/collections/*/watch": ("rusty", 2),
     "/environment/*/proxy/api/ws/v2/sql/execute": ("lenses", 2),
     "/api/v1/environments/*/proxy/api/ws/v2/sql/execute": ("lenses", 2),
+    "/connection/websocket": ("centrifugo", 5), "/connection/uni_sse": ("centrifugo", 1),
     "/events": ("stream", 3), "HTTP": ("request", 8),
 }  # fmt: skip
 CLIENTS = 8
@@ -51,7 +53,7 @@ class Client(threading.Thread):
             try:
                 wire = socket.create_connection(address(self.node), 5)
                 wire.settimeout(5)
-                attack = {"request": self._request, "stream": self._stream, "mqtt": self._mqtt}.get(maker, self._talk)
+                attack = getattr(self, f"_{maker}", self._talk)
                 attack(wire, endpoint, maker)
                 self._leave(wire)
             except OSError:
@@ -129,6 +131,20 @@ class Client(threading.Thread):
             head += f"Last-Event-ID: {quoted(self.inputs.text())[:10_000]}\r\n"
         self._note(endpoint, head)
         wire.sendall(f"{head}\r\n".encode())
+        self._drain(wire, 0.2)
+
+    def _centrifugo(self, wire, endpoint, _):
+        commands = hostile_commands(self.inputs, self.chance)
+        if endpoint.endswith("sse"):
+            target = f"{endpoint}?cf_connect={quoted(written(next(commands)['connect']))}"
+            self._note(endpoint, target)
+            wire.sendall(f"GET {target} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
+            return self._drain(wire, 0.2)
+        wire.sendall(upgrade(self.node, endpoint + ("?format=protobuf" if self.inputs.often(0.1) else "")))
+        wire.recv(65_536)
+        for text in map(written, commands):
+            self._note(endpoint, text)
+            wire.sendall(self._framed(text.encode("utf-8", "replace")))
         self._drain(wire, 0.2)
 
     def _drain(self, wire, timeout):

@@ -44,6 +44,8 @@ def test_the_complete_configuration_has_every_setting_and_is_valid(tmp_path):
         named |= {f"{key}.{each}" for each in re.findall(r"[{ ]([a-z-]+): ", rest)}
     assert settings() - named == set()
     (tmp_path / "secret").write_text(SECRET)
+    (tmp_path / "centrifugo.json").write_text("{}")
+    text = text.replace("/etc/roost/centrifugo.json", str(tmp_path / "centrifugo.json"))
     file = tmp_path / "roost.yaml"
     file.write_text(text.replace("/etc/roost/secret", str(tmp_path / "secret")))
     subprocess.run([BINARY, "token", "--sub", "ann", "--config", file], check=True, capture_output=True, timeout=LIMIT)

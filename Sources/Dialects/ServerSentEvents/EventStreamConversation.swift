@@ -18,7 +18,7 @@ import Model
 /// The response starts when the first subscription is active. If all subscriptions fail, the client gets the same HTTP
 /// error as in the REST API. If only some fail, the stream opens and reports each failure as an `error` event with its
 /// `topic`. Line breaks in messages arrive as `\n`.
-package final class EventStreamConversation: StreamDialect {
+package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     package static let contentType = "text/event-stream"
     /// The maximum number of topics and wildcards in a URL.
     static let topicLimit = 100

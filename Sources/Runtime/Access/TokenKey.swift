@@ -45,8 +45,8 @@ package struct TokenKey: Sendable {
         let content = try readFile(path)
         let text = String(decoding: content, as: UTF8.self)
         if text.contains("-----BEGIN") {
-            guard let key = PublicKey(pem: text) else { throw .keyUnknown(path: path) }
-            return [TokenKey(identifier: nil, material: .publicKey(key))]
+            guard let key = TokenKey(pem: text) else { throw .keyUnknown(path: path) }
+            return [key]
         }
         guard let view = try? JSONView(parsing: content), let set = view["keys"], set.kind == .array else {
             throw .keyUnknown(path: path)
@@ -65,6 +65,15 @@ package struct TokenKey: Sendable {
         else { return nil }
         self.init(identifier: identifier, material: .publicKey(key))
     }
+
+    /// A public key; nil if the text is not one.
+    init?(pem: String) {
+        guard let key = PublicKey(pem: pem) else { return nil }
+        self.init(identifier: nil, material: .publicKey(key))
+    }
+
+    /// A shared secret whose length the caller has accepted.
+    init(secretOfAnyLength secret: [UInt8]) { self.init(identifier: nil, material: .secret(secret)) }
 
     private init(identifier: String?, material: Material) {
         self.identifier = identifier

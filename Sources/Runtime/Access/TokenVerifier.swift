@@ -49,7 +49,10 @@ package struct TokenVerifier: Sendable {
         try claims(of: token).principal(at: wall, defaultRole: defaultRole)
     }
 
-    private func claims(of token: String) throws(Refusal) -> TokenClaims {
+    private func claims(of token: String) throws(Refusal) -> TokenClaims { try TokenClaims(payload(of: token)) }
+
+    /// Verifies only a token's signature. Returns its claims as JSON.
+    func payload(of token: String) throws(Refusal) -> [UInt8] {
         guard canVerify else { throw .authenticationFailed("this node has no key to verify tokens with") }
         guard token.utf8.count <= Self.maximumBytes else { throw .authenticationFailed("the token is too long") }
         let parts = token.utf8.split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false)
@@ -61,7 +64,7 @@ package struct TokenVerifier: Sendable {
         guard key.verifies(signature, of: Array(signed)) else {
             throw .authenticationFailed("the token's signature is not valid")
         }
-        return try TokenClaims(claims)
+        return claims
     }
 
     /// Finds the key by `kid` and `alg` together, so that a key is never used with another algorithm.

@@ -4,7 +4,9 @@ import NIOSSL
 
 extension NodeConfiguration {
     /// The files with secrets, which only the node should be able to read.
-    package var secretFiles: [String] { [tlsKeyFile, authSecretFile].compactMap { $0 } + clusterKeyFiles }
+    package var secretFiles: [String] {
+        [tlsKeyFile, authSecretFile, centrifugo.path].compactMap { $0 } + clusterKeyFiles
+    }
 
     /// Why a file with keys, users or certificates cannot be used; nil if all are fine. Creates no files.
     package func unusableFile() async -> String? {

@@ -23,13 +23,15 @@ extension NodeConfiguration {
     }
 
     private static func read(_ path: String) throws(ConfigurationError) -> SettingLayer {
-        let text: String
+        try SettingLayer(yaml: text(ofFile: path), path: path)
+    }
+
+    static func text(ofFile path: String) throws(ConfigurationError) -> String {
         do {
-            text = try String(contentsOfFile: path, encoding: .utf8)
+            return try String(contentsOfFile: path, encoding: .utf8)
         } catch {
             throw .fileUnreadable(path: path, reason: (error as NSError).localizedDescription)
         }
-        return try SettingLayer(yaml: text, path: path)
     }
 }
 
@@ -76,6 +78,7 @@ extension FrontSettings {
         mqtt.connectLimit = limits.firstMessage
         graphQL.depth = limits.graphQLDepth
         graphQL.complexity = limits.graphQLComplexity
+        centrifugo = configuration.centrifugo
         headTimeout = limits.head
         pingInterval = limits.ping
         pongTimeout = limits.pong

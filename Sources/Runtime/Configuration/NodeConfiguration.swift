@@ -55,6 +55,7 @@ package struct NodeConfiguration: Sendable {
     package var trustedProxies: [AddressBlock]
     /// How long a login's token is valid; default 12 h.
     package var loginLifetime: Duration
+    package var centrifugo: CentrifugoConfiguration
     /// The number of event loops for clients; defaults to the number of cores that the process may use.
     package var loops: Int
     /// The time over which clients are disconnected when the node stops; default 5 s.
@@ -152,6 +153,9 @@ package struct NodeConfiguration: Sendable {
         cookieName = reader.text(.cookie) ?? "token"
         trustedProxies = try reader.blocks(.trustedProxies) ?? []
         loginLifetime = .seconds(3_600 * (try reader.number(.loginHours, in: 1...8_760) ?? 12))
+        let isLocal = [listen, tlsListen].allSatisfy { $0?.isLoopback ?? true }
+        let isTrusted = try reader.flag(.insecureBind) ?? false
+        centrifugo = try CentrifugoConfiguration(reader, allowsWeakSecrets: isLocal || isTrusted)
         loops = try reader.number(.loops, in: 1...1_024) ?? cores
         drainWindow = .seconds(try reader.number(.drainSeconds, in: FrontSettings.drainSeconds) ?? 5)
         scrubBytesPerSecond = try reader.number(.scrubBytesPerSecond, in: 0...1 << 32) ?? 4 << 20

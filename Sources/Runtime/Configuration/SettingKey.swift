@@ -34,6 +34,8 @@ package enum SettingKey: String, CaseIterable, Sendable {
     case cookie
     case trustedProxies = "trusted-proxies"
     case loginHours = "login-hours"
+    case centrifugoConfig = "centrifugo.config"
+    case centrifugoAck = "centrifugo.ack"
     case insecureBind = "insecure-bind"
     case testEndpoints = "test-endpoints"
     case testWireVersion = "test-wire-version"

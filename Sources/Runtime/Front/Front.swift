@@ -72,6 +72,7 @@ package struct Front: Sendable {
             settings.clock().wall
         }
         conversation.graphQL = settings.graphQL
+        conversation.centrifugo = CentrifugoAuthentication(settings.centrifugo, node: inUse)
         let shared = FrontShared(
             conversation: conversation,
             http: serving.takeover(), admission: AdmissionControl(settings: settings))

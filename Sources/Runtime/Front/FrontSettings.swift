@@ -72,6 +72,7 @@ package struct FrontSettings: Sendable {
     package var mqtt = MQTTSettings()
     /// Name of the cookie from which a browser's token is read. Default `token`.
     package var cookieName = "token"
+    package var centrifugo = CentrifugoConfiguration()
     /// Limits of a GraphQL request.
     package var graphQL = GraphQLLimits()
     /// Whether the endpoints for conformance tests are enabled. Default false.

@@ -20,6 +20,8 @@ final class StreamConnection: ClientConnection {
     private let refusalFields: [String]
     /// Number of heartbeats since the congested client last read something.
     private var stalledHeartbeats = 0
+    /// Timer for steps that the dialect has scheduled.
+    private var dueTimer: DueTimer?
 
     /// - Parameter fields: additional header lines, also for error responses.
     init(stream: any StreamDialect, loop: FrontLoop, fields: [String], opening: ClientOpening) {
@@ -33,6 +35,11 @@ final class StreamConnection: ClientConnection {
     override func handlerAdded(context: ChannelHandlerContext) {
         setAcknowledgementTimeout(of: context.channel)
         super.handlerAdded(context: context)
+    }
+
+    override func channelInactive(context: ChannelHandlerContext) {
+        dueTimer?.cancel()
+        super.channelInactive(context: context)
     }
 
     override func submitDialectRequests(_ requests: [(connection: ConnectionID, request: Request)]) {
@@ -62,11 +69,11 @@ final class StreamConnection: ClientConnection {
     // MARK: To the client
 
     override func notify(_ notice: Notice) {
-        if let text = stream.encode(notice) { writeOrHold(text) }
+        perform(stream.steps(for: notice, on: nil))
     }
 
     override func reply(_ reply: Reply, to reference: RequestReference) {
-        let texts = stream.encode(reply, to: reference)
+        let steps = stream.steps(for: reply, to: reference)
         if unanswered > 0 { unanswered -= 1 }
         if head != nil {
             if case .refused(let refusal) = reply {
@@ -75,7 +82,7 @@ final class StreamConnection: ClientConnection {
                 start()
             }
         }
-        for text in texts { writeOrHold(text) }
+        perform(steps)
         // Send the response once all subscriptions are active or refused.
         if unanswered == 0 { releaseOutput() }
     }
@@ -84,7 +91,26 @@ final class StreamConnection: ClientConnection {
     func write(_ item: Sequenced, sharing text: ByteBuffer) {
         guard stage == .open else { return }
         enqueue(text)
-        enqueue(ByteBuffer(bytes: stream.ending(of: item)), frames: 0)
+        let ending = stream.ending(of: item)
+        if !ending.isEmpty { enqueue(ByteBuffer(bytes: ending), frames: 0) }
+    }
+
+    private func perform(_ steps: [DialectStep]) {
+        for step in steps {
+            guard stage == .open, let connection else { return }
+            switch step {
+            case .send(let text): writeOrHold(text)
+            case .request(let request): loop.submit([(connection, request)])
+            case .close(let code, let reason): close(code: code, reason)
+            case .wake(let delay):
+                dueTimer?.cancel()
+                dueTimer = DueTimer(
+                    loop.eventLoop.assumeIsolated().scheduleTask(in: delay.timeAmount) {
+                        self.perform(self.stream.stepsWhenDue())
+                    })
+            default: preconditionFailure("a stream has no branches, binary messages or input")
+            }
+        }
     }
 
     private func writeOrHold(_ text: [UInt8]) {

@@ -77,7 +77,7 @@ struct UpgradeNegotiator {
         case .success(let accepted): acceptance = accepted
         }
         if let refusal = admission(of: head) { return refusal }
-        var context = shared.conversation
+        var context = conversationContext(head)
         context.subprotocol = acceptance.subprotocol
         let dialect = endpoint.open(context)
         switch dialect.principal(given: principal(head)) {
@@ -112,18 +112,24 @@ struct UpgradeNegotiator {
             return refuse(.request, refusal, closing: true, fields: fields)
         }
         if let refusal = admission(of: head, fields: fields) { return refusal }
-        let principal: Principal
-        switch self.principal(head) {
+        let request = StreamRequest(
+            query: { head.queryItem($0) }, lastEventID: head.fields["Last-Event-ID"] ?? head.queryItem("lastEventId"),
+            time: loop.settings.clock().wall, retryAfter: .milliseconds(Int64.random(in: 500...1_500)))
+        let opened = open(conversationContext(head), request)
+        var (verdict, logsInItself) = (self.principal(head), false)
+        if case .success(let stream) = opened {
+            (verdict, logsInItself) = (stream.principal(given: verdict), stream.authenticatesByMessage)
+        }
+        let principal: Principal?
+        switch verdict {
         case .success(let found): principal = found
+        case .failure(.authenticationRequired) where logsInItself: principal = nil
         case .failure(let refusal):
             var reason = UpgradeRefusalReason.authentication
             if case .originForbidden = refusal { reason = .origin }
             return refuse(reason, refusal, closing: closing, fields: fields)
         }
-        let request = StreamRequest(
-            query: { head.queryItem($0) }, lastEventID: head.fields["Last-Event-ID"] ?? head.queryItem("lastEventId"),
-            time: loop.settings.clock().wall, retryAfter: .milliseconds(Int64.random(in: 500...1_500)))
-        switch open(shared.conversation, request) {
+        switch opened {
         case .failure(let refusal): return refuse(.request, refusal, closing: closing, fields: fields)
         case .success(let stream):
             let address = clientAddress(head)
@@ -149,6 +155,12 @@ struct UpgradeNegotiator {
             address: loop.settings.clientAddress(channel.remoteAddress, forwardedFor: []))
         let dialect = DialectTable.socket(shared.conversation, refusal: refusal)
         return SocketConnection(dialect: dialect, form: .unframed(dialect.encoding), loop: loop, opening: opening)
+    }
+
+    private func conversationContext(_ head: RequestHead) -> ConversationContext {
+        var context = shared.conversation
+        context.isOriginAllowed = loop.authentication.allows(origin: head.fields["Origin"], host: head.fields["Host"])
+        return context
     }
 
     private func principal(_ head: RequestHead) -> Result<Principal, Refusal> {

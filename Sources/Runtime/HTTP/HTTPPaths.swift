@@ -6,6 +6,8 @@ enum HTTPPaths {
     static func methods(at path: String) -> String? {
         switch path {
         case "/api/v1/auth/login", "/api/v1/auth/refresh", "/api/v1/query", "/action/world/publish_to_topic": "POST"
+        case _ where CentrifugoEndpoint.paths.contains(path): "POST"
+        case "/connection/uni_sse": "GET"
         case "/graphql": "GET, POST"
         case "/api/v1/topics", "/api/v1/schedules": "GET, POST"
         case "/api/v1/backups": "POST"

@@ -21,6 +21,7 @@ struct HTTPServing: Sendable {
         rest.addRoutes(to: router)
         GraphQLEndpoint(rest: rest).addRoutes(to: router)
         operations.addRoutes(to: router)
+        CentrifugoEndpoint(rest: rest).addRoutes(to: router)
         pages.addRoutes(to: router)
         let responder = router.buildResponder()
         let configuration = HTTP1Channel.Configuration(

@@ -98,7 +98,7 @@ struct RESTEndpoint: Sendable {
     }
 
     /// Answers a request, or refuses it if the node is shutting down.
-    private func answerOrDrain(_ body: () async throws -> Response) async -> Response {
+    func answerOrDrain(_ body: () async throws -> Response) async -> Response {
         if gate.isClosed { return .refusal(.draining) }
         return await answer(body)
     }
@@ -394,7 +394,7 @@ struct RESTEndpoint: Sendable {
         authentication.value.principal(for: credentials(of: request), at: settings.clock().wall)
     }
 
-    private func credentials(of request: Request) -> Credentials {
+    func credentials(of request: Request) -> Credentials {
         let headers = request.headers
         return Credentials(
             token: bearerToken(headers[.authorization]) ?? request.query("token"),

@@ -85,6 +85,9 @@ struct Serve: AsyncParsableCommand {
     @Option(help: ArgumentHelp("The file of users who may log in. roost user add writes it.", valueName: "file"))
     var usersFile: String?
 
+    @Option(help: ArgumentHelp("A configuration file of Centrifugo, for its clients.", valueName: "file"))
+    var centrifugoConfig: String?
+
     @Option(help: ArgumentHelp("The role of clients without a token.", valueName: "role"))
     var anonymous: String?
 
@@ -123,6 +126,7 @@ struct Serve: AsyncParsableCommand {
             (.tlsClientAuth, tlsClientAuth), (.tlsMinVersion, tlsMinVersion), (.gossip, gossip), (.bus, bus),
             (.mqttListen, mqttListen), (.mqttTLSListen, mqttTlsListen),
             (.advertise, advertise), (.cluster, cluster), (.authSecretFile, authSecretFile), (.usersFile, usersFile),
+            (.centrifugoConfig, centrifugoConfig),
             (.anonymous, anonymous), (.logLevel, logLevel), (.logFormat, logFormat),
             (.insecureBind, insecureBind ? "true" : nil), (.testEndpoints, testEndpoints ? "true" : nil),
         ]

@@ -1,0 +1,61 @@
+import Broker
+import JSON
+import Model
+
+/// A call of the server API that acts on a user's connections. It travels to them as `{"METHOD": BODY}`.
+struct CentrifugoInstruction {
+    let user: String
+    let action: Action
+    /// The only connection to act on; empty for all.
+    private let client: String
+    private let exceptions: [String]
+
+    enum Action {
+        case inChannel(String, CentrifugoCommand.ChannelAction)
+        case disconnect(code: UInt16, reason: String)
+        /// Sets when the connection expires; nil for never.
+        case expire(WallTime?)
+    }
+
+    static func payload(method: String, body: JSONView) -> [UInt8] {
+        var writer = JSONWriter()
+        writer.beginObject()
+        writer.key(method)
+        writer.raw(body.bytes)
+        writer.endObject()
+        return writer.bytes
+    }
+
+    init(payload: [UInt8]) throws(Refusal) {
+        guard let (method, body) = try CentrifugoReader(json: payload).nestedMessages().first else {
+            throw .invalidMessage("the instruction is empty")
+        }
+        user = try body.text("user")
+        guard !user.isEmpty else { throw .invalidMessage("\"user\" is missing") }
+        // A connection has one id, which serves as both `client` and `session`.
+        client = try [body.text("client"), body.text("session")].first { !$0.isEmpty } ?? ""
+        exceptions = try body.texts("whitelist")
+        switch method {
+        case "subscribe":
+            let since = try CentrifugoPosition(body.message("recover_since"))
+            action = try .inChannel(body.text("channel"), .serverSubscribe(CentrifugoGrant(body), since: since))
+        case "unsubscribe": action = .inChannel(try body.text("channel"), .serverUnsubscribe)
+        case "refresh":
+            action = try .expire(body.flag("expired") ? WallTime(milliseconds: 0) : CentrifugoGrant(body).expiry)
+        case "disconnect": action = try Self.disconnect(body.message("disconnect"))
+        default: throw .invalidMessage("the instruction is unknown")
+        }
+    }
+
+    func applies(to connection: String) -> Bool {
+        (client.isEmpty || client == connection) && !exceptions.contains(connection)
+    }
+
+    private static func disconnect(_ custom: CentrifugoReader?) throws(Refusal) -> Action {
+        let standard = CentrifugoError.Code.forceDisconnect
+        guard let custom else { return .disconnect(code: standard.rawValue, reason: standard.text) }
+        let code = try custom.unsigned("code")
+        guard (3_000...4_999).contains(code) else { throw .invalidMessage("\"code\" must be 3000 to 4999") }
+        return .disconnect(code: UInt16(code), reason: try custom.text("reason"))
+    }
+}

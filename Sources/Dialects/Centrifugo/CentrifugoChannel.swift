@@ -1,0 +1,105 @@
+import Broker
+import Model
+
+/// A channel: its topic, and the options of its namespace.
+struct CentrifugoChannel {
+    let name: String
+    let topic: TopicName
+    let namespace: CentrifugoNamespace
+    /// Who may read the channel without a subscription token; nil if its name sets no limit.
+    private let users: [Substring]?
+
+    /// The maximum length of a name in bytes.
+    private static let nameLimit = 255
+    /// Replaces a leading `$`, which would make the topic a system topic.
+    private static let escapedDollar = "%24"
+    /// Holds the channel's name if the topic's name is shortened.
+    private static let nameHeader = ":name"
+
+    enum Operation {
+        case subscribe, publish, history, presence
+    }
+
+    // Names are split as bytes, because a combining mark after `$`, `:` or `#` must not hide that character.
+    init(_ name: String, _ settings: CentrifugoSettings) throws(CentrifugoError) {
+        let bytes = name.utf8[...]
+        let escaped = bytes.first == UInt8(ascii: "$") ? Self.escapedDollar + Substring(bytes.dropFirst()) : name
+        guard bytes.count <= Self.nameLimit, !bytes.starts(with: Self.escapedDollar.utf8),
+            let topic = try? TopicName(escaping: escaped)
+        else {
+            throw CentrifugoError(
+                .badRequest, "\"channel\" must have 1 to \(Self.nameLimit) bytes, and not start with %24")
+        }
+        let isPrivate = bytes.starts(with: settings.privatePrefix.utf8)
+        let rest = bytes.dropFirst(isPrivate ? settings.privatePrefix.utf8.count : 0)
+        let prefix = rest.firstIndex(of: UInt8(ascii: ":")).map { String(Substring(rest[..<$0])) } ?? ""
+        guard let namespace = settings.usesRoles ? .unconfigured : settings.namespaces?[prefix] else {
+            throw CentrifugoError(.unknownChannel, "the namespace \"\(prefix)\" is not configured")
+        }
+        (self.name, self.topic, self.namespace) = (name, topic, namespace)
+        let isPersonal = settings.personalPrefix.map { bytes.starts(with: $0.utf8) } ?? false
+        if isPrivate {
+            users = []
+        } else if isPersonal || namespace.options.contains(.allowUserLimitedChannels),
+            let mark = bytes.lastIndex(of: UInt8(ascii: "#"))
+        {
+            users = bytes[mark...].dropFirst().split(separator: UInt8(ascii: ",")).map { Substring($0) }
+        } else {
+            users = nil
+        }
+    }
+
+    static func name(of topic: TopicName) -> String {
+        let name = topic.unescaped
+        guard name.utf8.starts(with: escapedDollar.utf8) else { return name }
+        return "$" + Substring(name.utf8.dropFirst(escapedDollar.utf8.count))
+    }
+
+    static func name(of message: Message) -> String {
+        message.header(nameHeader).map { String(decoding: $0, as: UTF8.self) } ?? name(of: message.topic)
+    }
+
+    /// Whether the channel's name and namespace allow an operation. An empty `user` is anonymous.
+    func allows(_ operation: Operation, to user: String, isSubscribed: Bool) -> Bool {
+        if let users, !isSubscribed, operation != .publish {
+            guard users.contains(where: { $0.utf8.elementsEqual(user.utf8) }) else { return false }
+            if operation == .subscribe { return true }
+        }
+        typealias Option = CentrifugoNamespace.Option
+        let (client, subscriber, anonymous): (Option, Option, Option) =
+            switch operation {
+            case .subscribe: (.subscribeForClient, .subscribeForClient, .subscribeForAnonymous)
+            case .publish: (.publishForClient, .publishForSubscriber, .publishForAnonymous)
+            case .history: (.historyForClient, .historyForSubscriber, .historyForAnonymous)
+            case .presence: (.presenceForClient, .presenceForSubscriber, .presenceForAnonymous)
+            }
+        let options = namespace.options
+        guard !user.isEmpty || options.contains(anonymous) else { return false }
+        return options.contains(client) || isSubscribed && options.contains(subscriber)
+    }
+
+    /// The settings with which the channel's first use creates its topic.
+    ///
+    /// - Parameter isOwnedByUser: whether the user's roles allow the creation. Otherwise the first subscriber must not
+    ///   become the owner, who could lock the others out.
+    func topicDefaults(isOwnedByUser: Bool) -> TopicDefaults {
+        var defaults = TopicDefaults()
+        defaults.durability = namespace.history == nil ? .memory : .disk
+        defaults.retention = namespace.history == .unlimited ? nil : namespace.history
+        if !isOwnedByUser { (defaults.owner, defaults.permission) = (CentrifugoSettings.serverUser, .standard) }
+        return defaults
+    }
+
+    func publish(
+        _ data: CentrifugoData?, headers: [MessageHeader], _ settings: CentrifugoSettings
+    ) throws(CentrifugoError) -> Command.Publish {
+        guard let data else { throw CentrifugoError(.badRequest, "\"data\" is missing") }
+        var publish = Command.Publish(topic: topic, payload: data.bytes, acknowledgement: settings.acknowledgement)
+        publish.contentType = data.type
+        publish.acceptsMemoryTopic = true
+        publish.createsTopic = topicDefaults(isOwnedByUser: settings.usesRoles)
+        publish.headers = headers
+        if topic.isShortened { publish.headers.append(MessageHeader(name: Self.nameHeader, value: Array(name.utf8))) }
+        return publish
+    }
+}

@@ -1,0 +1,106 @@
+import Broker
+import Model
+
+/// A question about a channel. Clients and the server API ask the same ones.
+enum CentrifugoQuery {
+    case presence
+    case presenceStats
+    case history(since: CentrifugoPosition?, limit: Int, isReversed: Bool)
+
+    /// The maximum number of publications in a reply to a client.
+    static let clientLimit = 300
+
+    init(history reader: CentrifugoReader, limit: Int) throws(Refusal) {
+        let wanted = try reader.integer("limit", 7)
+        self = .history(
+            since: try CentrifugoPosition(reader.message("since", 8)),
+            limit: wanted < 0 ? limit : min(limit, Int(clamping: wanted)), isReversed: try reader.flag("reverse", 9))
+    }
+
+    var operation: CentrifugoChannel.Operation { if case .history = self { .history } else { .presence } }
+
+    func command(in channel: CentrifugoChannel) throws(CentrifugoError) -> Command {
+        guard case .history(var since, let limit, let isReversed) = self else {
+            guard channel.namespace.options.contains(.presence) else {
+                throw CentrifugoError(.notAvailable, "the channel's namespace has no presence")
+            }
+            return .presence(channel.topic)
+        }
+        try channel.requireHistory()
+        // The publication at `since` is left out in both directions.
+        if isReversed, since?.offset != 0 { since?.offset -= 1 }
+        let end = NumberedHistory.Start.local(isReversed ? .newest : .oldest)
+        guard let start = since == nil ? end : since?.start else { throw CentrifugoError(.unrecoverablePosition) }
+        return .numberedHistory(NumberedHistory(channel.topic, from: start, limit: limit, isBackward: isReversed))
+    }
+
+    /// The result, as the field of a reply to a client.
+    func result(of reply: Reply) throws(CentrifugoError) -> CentrifugoField {
+        switch (self, reply) {
+        case (.history(_, _, let isReversed), .numbered(let numbered)):
+            guard numbered.page.number != nil else { throw CentrifugoError(.unrecoverablePosition) }
+            let messages = numbered.page.messages
+            return Self.history(isReversed ? messages.reversed() : messages, newest: numbered.newest)
+        // A channel that nobody has used has no topic yet.
+        case (.history(let since, _, _), .refused(.topicUnknown)):
+            guard since?.epoch.isEmpty ?? true else { throw CentrifugoError(.unrecoverablePosition) }
+            return Self.history([], newest: nil)
+        case (_, .refused(.topicUnknown(let name))):
+            return try result(of: .presence(name, PresenceList(members: [], count: 0)))
+        case (.presence, .presence(_, let list)):
+            guard list.members.count == list.count else {
+                throw CentrifugoError(.notAvailable, "\(list.count) clients are too many to list: use presence_stats")
+            }
+            let members: [(key: String, value: CentrifugoField.Value)] = list.members.map { member in
+                let info = CentrifugoInfo(json: member.entry.state)
+                return (member.connection, .message(info.fields(user: member.entry.user, client: member.connection)))
+            }
+            return .field("presence", 9, .message([.field("presence", 1, .map(members))]))
+        case (.presenceStats, .presence(_, let list)):
+            let counts: [CentrifugoField] = [
+                .field("num_clients", 1, .number(UInt64(list.count))),
+                .field("num_users", 2, .number(UInt64(list.userCount))),
+            ]
+            return .field("presence_stats", 10, .message(counts))
+        default: throw CentrifugoError(reply: reply)
+        }
+    }
+
+    private static func history(_ messages: [Sequenced], newest: Bookmark?) -> CentrifugoField {
+        let fields: [CentrifugoField] = [
+            .field("publications", 1, CentrifugoPublication.list(messages)),
+            .field("epoch", 2, .text(newest?.epoch ?? "")), .field("offset", 3, .number(newest?.number ?? 0)),
+        ]
+        return .field("history", 11, .message(fields))
+    }
+}
+
+/// A client's place in a channel. It is a ``Bookmark``, unless the epoch is empty or comes from another server.
+struct CentrifugoPosition {
+    var offset: UInt64
+    let epoch: String
+
+    /// Where to continue reading; nil if the epoch is not one of Roost's. An empty epoch stands for this node's.
+    var start: NumberedHistory.Start? {
+        if epoch.isEmpty { return .local(.number(offset)) }
+        guard epoch.utf8.count <= Partition.textLimit, let issuer = Partition(epoch) else { return nil }
+        return .bookmark(Bookmark(issuer: issuer, number: offset))
+    }
+}
+
+extension CentrifugoPosition {
+    init?(_ reader: CentrifugoReader?) throws(Refusal) {
+        guard let reader else { return nil }
+        self.init(offset: try reader.unsigned("offset", 1), epoch: try reader.text("epoch", 2))
+    }
+}
+
+extension Bookmark {
+    var epoch: String { issuer.description }
+}
+
+extension CentrifugoChannel {
+    func requireHistory() throws(CentrifugoError) {
+        if namespace.history == nil { throw CentrifugoError(.notAvailable, "the channel's namespace has no history") }
+    }
+}

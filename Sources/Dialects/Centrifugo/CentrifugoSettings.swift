@@ -1,0 +1,98 @@
+import Broker
+import Model
+
+/// How a node serves Centrifugo's clients.
+package struct CentrifugoSettings: Sendable {
+    /// The options of each namespace; the empty name is for channels without one.
+    ///
+    /// nil if the node has no Centrifugo configuration. Then every channel has all features, and the user's roles decide
+    /// what a client may do.
+    package var namespaces: [String: CentrifugoNamespace]?
+    /// Channels with this prefix need a subscription token.
+    package var privatePrefix = "$"
+    /// Followed by the user's name, the channel to which every user is subscribed; nil for none.
+    package var personalPrefix: String?
+    /// Whether clients may connect without a token.
+    package var allowsAnonymous = false
+    /// Whether tokens with an empty `sub` are refused.
+    package var requiresUser = false
+    /// The maximum number of channels per connection.
+    package var channelLimit = 128
+    package var pingInterval = Duration.seconds(25)
+    /// Less than ``pingInterval``.
+    package var pongTimeout = Duration.seconds(8)
+    /// How long a connection outlasts its token. Clients only start to refresh a token when it expires.
+    package var connectionGrace = Duration.seconds(25)
+    /// How long a subscription outlasts its token, at least.
+    package var subscriptionGrace = Duration.seconds(25)
+    /// When a publish to a channel with history is answered.
+    package var acknowledgement = Acknowledgement.replicated
+
+    /// The publisher of messages from the server API, and the owner of topics that no user may claim. A name that
+    /// starts with `$` makes repeats match by their id alone, as an `idempotency_key` requires.
+    package static let serverUser = "$centrifugo"
+
+    package init() {}
+
+    package var usesRoles: Bool { namespaces == nil }
+}
+
+/// The options of the channels in one namespace.
+package struct CentrifugoNamespace: Sendable {
+    package var options: Set<Option> = []
+    /// How much history is kept; nil for none. Unlimited stands for the node's default.
+    package var history: Retention?
+    /// Whether recovery delivers only the newest publication (`force_recovery_mode: cache`).
+    package var recoversNewestOnly = false
+
+    /// The raw values are the keys in Centrifugo's configuration.
+    package enum Option: String, CaseIterable, Sendable {
+        case presence
+        case joinLeave = "join_leave"
+        case forcePushJoinLeave = "force_push_join_leave"
+        case forcePositioning = "force_positioning"
+        case forceRecovery = "force_recovery"
+        case allowPositioning = "allow_positioning"
+        case allowRecovery = "allow_recovery"
+        case allowTagsFilter = "allow_tags_filter"
+        case allowUserLimitedChannels = "allow_user_limited_channels"
+        case subscribeForClient = "allow_subscribe_for_client"
+        case subscribeForAnonymous = "allow_subscribe_for_anonymous"
+        case publishForClient = "allow_publish_for_client"
+        case publishForSubscriber = "allow_publish_for_subscriber"
+        case publishForAnonymous = "allow_publish_for_anonymous"
+        case historyForClient = "allow_history_for_client"
+        case historyForSubscriber = "allow_history_for_subscriber"
+        case historyForAnonymous = "allow_history_for_anonymous"
+        case presenceForClient = "allow_presence_for_client"
+        case presenceForSubscriber = "allow_presence_for_subscriber"
+        case presenceForAnonymous = "allow_presence_for_anonymous"
+
+        /// The options that let every client do everything.
+        package static let permissions: Set<Option> = [
+            .subscribeForClient, .subscribeForAnonymous, .publishForClient, .publishForAnonymous, .historyForClient,
+            .historyForAnonymous, .presenceForClient, .presenceForAnonymous,
+        ]
+    }
+
+    package init() {}
+
+    /// The options of all channels on a node without a Centrifugo configuration.
+    static let unconfigured: CentrifugoNamespace = {
+        var namespace = CentrifugoNamespace()
+        namespace.options = Set(Option.allCases).subtracting([.forcePushJoinLeave])
+        namespace.history = .unlimited
+        return namespace
+    }()
+}
+
+/// The node's Centrifugo settings and keys.
+package protocol CentrifugoAuthority: AnyObject, Sendable {
+    var settings: CentrifugoSettings { get }
+
+    /// Verifies a token's signature, audience and issuer. Returns its claims as JSON; nil if the token is ignored.
+    func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]?
+
+    /// Returns the principal for the claims of a connection token, or for a client without a token.
+    func principal(user: String, claims: [UInt8]?, at now: WallTime) throws(Refusal) -> Principal
+}

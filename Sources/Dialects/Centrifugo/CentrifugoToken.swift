@@ -1,0 +1,69 @@
+import Broker
+import Model
+
+/// A verified connection token or subscription token.
+struct CentrifugoToken {
+    /// The claims as JSON.
+    let claims: [UInt8]
+    /// Empty for an anonymous user.
+    let user: String
+    /// Empty in a connection token.
+    let channel: String
+    let grant: CentrifugoGrant
+    /// The server-side subscriptions of a connection token.
+    let subscriptions: [(channel: String, grant: CentrifugoGrant)]
+
+    /// Returns nil if the token is empty, or if the node ignores it.
+    static func verify(
+        _ text: String, isForSubscription: Bool, by authority: any CentrifugoAuthority, at now: WallTime
+    ) throws(Refusal) -> CentrifugoToken? {
+        guard !text.isEmpty, let claims = try authority.claims(of: text, isForSubscription: isForSubscription) else {
+            return nil
+        }
+        let reader = try CentrifugoReader(json: claims)
+        let grant = try CentrifugoGrant(reader)
+        for case let expiry? in [try reader.time("exp"), grant.expiry] where expiry <= now {
+            throw .authenticationExpired
+        }
+        if let start = try reader.time("nbf"), start > now { throw .authenticationFailed("the token is not valid yet") }
+        var subscriptions: [(channel: String, grant: CentrifugoGrant)] = []
+        for (name, options) in try reader.map("subs") { subscriptions.append((name, try CentrifugoGrant(options))) }
+        for name in try reader.texts("channels") { subscriptions.append((name, CentrifugoGrant())) }
+        return CentrifugoToken(
+            claims: claims, user: try reader.text("sub"), channel: try reader.text("channel"), grant: grant,
+            subscriptions: subscriptions)
+    }
+}
+
+/// The terms on which the application allows a subscription or a connection, in a token or through the server API.
+struct CentrifugoGrant {
+    /// Shown to other clients.
+    var info: CentrifugoData?
+    /// Sent to the client when it is subscribed.
+    var data: CentrifugoData?
+    var expiry: WallTime?
+    /// Options that differ from those of the namespace.
+    var overrides: [CentrifugoNamespace.Option: Bool] = [:]
+}
+
+extension CentrifugoGrant {
+    init(_ reader: CentrifugoReader) throws(Refusal) {
+        (info, data) = (try reader.data("info"), try reader.data("data"))
+        expiry = try reader.time("exp")
+        if let end = try reader.time("expire_at") { expiry = end.milliseconds == 0 ? nil : end }
+        guard let given = try reader.message("override") else { return }
+        let options: [CentrifugoNamespace.Option] = [
+            .presence, .joinLeave, .forcePushJoinLeave, .forcePositioning, .forceRecovery,
+        ]
+        for option in options { overrides[option] = try given.message(option.rawValue)?.flag("value") }
+    }
+}
+
+extension [CentrifugoField] {
+    /// The fields `expires` and `ttl`, whose numbers start at `first`.
+    static func expiry(_ expiry: WallTime?, at now: WallTime, first: UInt64) -> [CentrifugoField] {
+        guard let expiry else { return [] }
+        let seconds = UInt32(clamping: ((expiry - now) + .milliseconds(999)).components.seconds)
+        return [.field("expires", first, .flag(true)), .field("ttl", first + 1, .number(UInt64(seconds)))]
+    }
+}

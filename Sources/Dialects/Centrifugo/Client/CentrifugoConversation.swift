@@ -1,0 +1,335 @@
+import Broker
+import Model
+
+/// One client of Centrifugo's protocol: a WebSocket at `/connection/websocket`, or an event stream at
+/// `/connection/uni_sse`. See the page "Moving from Centrifugo".
+package final class CentrifugoConversation: Dialect {
+    package static let subprotocols = ["centrifuge-json", "centrifuge-protobuf"]
+    static let name = "Centrifugo"
+
+    private let clock: @Sendable () -> WallTime
+    private var identity: CentrifugoIdentity
+    private var outbox: CentrifugoOutbox
+    private var subscriptions = CentrifugoSubscriptions()
+    private var backlog = CentrifugoBacklog()
+    private var stage = Stage.new
+    private var ping = Ping.idle
+    /// The session's id.
+    private var client = ""
+
+    private enum Stage {
+        case new
+        /// The client of an event stream has sent `connect` in its URL.
+        case requested(CentrifugoCommand.Connect)
+        case connecting(id: UInt64)
+        case connected
+    }
+
+    private enum Ping {
+        case idle, unanswered, answered
+    }
+
+    package convenience init(_ context: ConversationContext, query: String) {
+        let isNamed = ["format", "cf_protocol"].contains { DialectTable.parameter($0, of: query) == "protobuf" }
+        self.init(context, isNamed || context.subprotocol == Self.subprotocols[1] ? .protobuf : .json)
+    }
+
+    private init(_ context: ConversationContext, _ format: CentrifugoFormat) {
+        guard let authority = context.centrifugo else { preconditionFailure("every node has Centrifugo settings") }
+        clock = context.clock
+        identity = CentrifugoIdentity(authority, isOriginAllowed: context.isOriginAllowed)
+        outbox = CentrifugoOutbox(format)
+    }
+
+    package var encoding: EventEncoding { outbox.format.encoding }
+
+    package var authenticationGate: AuthenticationGate? { .open }
+
+    /// The session stays unauthenticated until `connect`, so the limits for strangers apply until then.
+    package func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal> {
+        identity.upgraded(verdict)
+        // A node without keys ignores tokens, so there the origin must decide.
+        if case .failure(.originForbidden) = verdict, identity.settings.usesRoles { return verdict }
+        return .failure(.authenticationRequired)
+    }
+
+    package func closeCode(for code: UInt16, reason: String) -> UInt16 {
+        let translated: CentrifugoError.Code? =
+            switch code {
+            case 1012: .shutdown
+            case 1008 where reason.hasPrefix(Refusal.authenticationExpired.code): .connectionExpired
+            case 1008 where reason.hasPrefix(Refusal.authenticationRequired.code): .stale
+            case 1008 where reason.hasPrefix(Refusal.rateLimited.code): .tooManyCommands
+            default: nil
+            }
+        return translated?.rawValue ?? code
+    }
+
+    // MARK: Commands
+
+    package func steps(for text: [UInt8]) -> [DialectStep] { steps(forFrame: text) }
+
+    package func steps(forBinary bytes: [UInt8]) -> [DialectStep]? { steps(forFrame: bytes) }
+
+    private func steps(forFrame frame: [UInt8]) -> [DialectStep] {
+        do {
+            for command in try outbox.format.commands(in: frame) { run(command) }
+        } catch {
+            outbox.fail(CentrifugoError(.protocolViolation, error.sentence))
+        }
+        return outbox.takeSteps()
+    }
+
+    private func run(_ command: CentrifugoCommand) {
+        guard !outbox.isClosed else { return }
+        let first = outbox.stepCount
+        do throws(CentrifugoError) {
+            switch (stage, command.action) {
+            case (.new, .connect(let request)): connect(request, id: command.id)
+            case (.new, _), (.requested, _), (_, .connect):
+                throw CentrifugoError(.protocolViolation, "send \"connect\" first, and only once")
+            case (.connecting, _): return try backlog.append(command, waitingFor: nil)
+            case (_, .pong):
+                guard ping == .unanswered else { throw CentrifugoError(.protocolViolation, "a pong without a ping") }
+                ping = .answered
+            // Centrifugo has no receiver for these messages either.
+            case (_, .send): break
+            case (_, .refresh(let token)): try refresh(token: token, id: command.id)
+            case (_, .rpc(let method, let data)): try call(method, with: data, id: command.id)
+            case (_, .inChannel(let name, let action)):
+                let channel = try CentrifugoChannel(name, identity.settings)
+                guard isSettled(channel.topic) else { return try backlog.append(command, waitingFor: channel.topic) }
+                try run(action, in: channel, id: command.id)
+            }
+        } catch {
+            outbox.fail(error, id: command.id)
+        }
+        outbox.charge(unlessRequestedFrom: first)
+    }
+
+    /// Whether no subscription to a topic is being set up.
+    private func isSettled(_ topic: TopicName) -> Bool { subscriptions[topic]?.stage ?? .live == .live }
+
+    private func run(
+        _ action: CentrifugoCommand.ChannelAction, in channel: CentrifugoChannel, id: UInt64
+    ) throws(CentrifugoError) {
+        let topic = channel.topic
+        switch action {
+        case .subscribe(let request):
+            let grant = try identity.grant(token: request.token, for: channel, at: clock())
+            try subscribe(channel, request, grant: grant, cause: .command(id: id))
+        case .serverSubscribe(let grant, let since):
+            try subscribe(channel, CentrifugoCommand.Subscribe(since: since), grant: grant, cause: .serverAPI)
+        case .unsubscribe:
+            subscriptions.remove(topic, for: .confirm(id: id, .field("unsubscribe", 7, .message([]))), &outbox)
+        case .serverUnsubscribe: subscriptions.end(topic, .final, &outbox)
+        case .refresh(let token):
+            guard subscriptions[topic] != nil, let grant = try identity.grant(token: token, for: channel, at: clock())
+            else { throw CentrifugoError(.permissionDenied, "a refresh needs a subscription and a token") }
+            subscriptions.renew(topic, with: grant)
+            outbox.reply(.field("sub_refresh", 15, .message(.expiry(grant.expiry, at: clock(), first: 1))), to: id)
+        case .publish(let data):
+            try require(.publish, in: channel)
+            let info = CentrifugoInfo(connection: identity.info, channel: subscriptions[topic]?.grant?.info)
+            let header = MessageHeader(name: CentrifugoPublication.infoHeader, value: info.json)
+            let publish = try channel.publish(data, headers: [header], identity.settings)
+            outbox.request(.publish(publish), for: .confirm(id: id, .field("publish", 8, .message([]))))
+        case .query(let query):
+            let command = try query.command(in: channel)
+            try require(query.operation, in: channel)
+            outbox.request(command, for: .query(id: id, query))
+        }
+    }
+
+    private func require(_ operation: CentrifugoChannel.Operation, in channel: CentrifugoChannel)
+        throws(CentrifugoError)
+    {
+        guard channel.allows(operation, to: identity.user, isSubscribed: subscriptions[channel.topic] != nil) else {
+            throw CentrifugoError(.permissionDenied, "the channel does not allow \(operation) for this client")
+        }
+    }
+
+    private func subscribe(
+        _ channel: CentrifugoChannel, _ request: CentrifugoCommand.Subscribe, grant: CentrifugoGrant?,
+        cause: CentrifugoSubscription.Cause
+    ) throws(CentrifugoError) {
+        let subscription = try CentrifugoSubscription(channel, request, grant: grant, cause: cause, identity)
+        try subscriptions.add(subscription, limit: identity.settings.channelLimit, &outbox)
+    }
+
+    private func call(_ method: String, with data: CentrifugoData?, id: UInt64) throws(CentrifugoError) {
+        guard let topic = try? TopicName(method), !topic.isSystem else {
+            throw CentrifugoError(.methodNotFound, "\"method\" must be the name of a topic with responders")
+        }
+        outbox.request(.request(Command.Ask(topic: topic, payload: data?.json ?? Message.null)), for: .rpc(id: id))
+    }
+
+    // MARK: Connecting
+
+    private func connect(_ request: CentrifugoCommand.Connect, id: UInt64) {
+        do throws(CentrifugoError) {
+            let granted = try identity.connect(token: request.token, at: clock())
+            stage = .connecting(id: id)
+            outbox.request(identity.command, for: .connect)
+            let requests = Dictionary(request.subscriptions.map { ($0.channel, $0.request) }) { $1 }
+            for (name, grant) in granted {
+                let channel = try CentrifugoChannel(name, identity.settings)
+                guard subscriptions[channel.topic] == nil else { continue }
+                try subscribe(channel, requests[name] ?? CentrifugoCommand.Subscribe(), grant: grant, cause: .connect)
+            }
+        } catch {
+            outbox.fail(error, id: id)
+            guard !outbox.isClosed else { return }
+            // A client whose token has expired gets a new one and reconnects.
+            let code: CentrifugoError.Code = error.code == .tokenExpired ? .connectionExpired : .protocolViolation
+            return outbox.fail(CentrifugoError(code, error.message))
+        }
+        for (name, wanted) in request.subscriptions where !outbox.isClosed {
+            // This leaves out the channels that the client may not join, because those errors get no reply.
+            do { try subscribe(CentrifugoChannel(name, identity.settings), wanted, grant: nil, cause: .connect) } catch
+            {
+                outbox.fail(error)
+            }
+        }
+    }
+
+    /// Answers `connect` if all server-side subscriptions are ready.
+    private func finishConnecting() {
+        guard case .connecting(let id) = stage, subscriptions.connectingCount == 0 else { return }
+        stage = .connected
+        let interval = identity.settings.pingInterval
+        let fields: [CentrifugoField] = [
+            .field("subs", 6, subscriptions.results(at: clock())),
+            .field("ping", 7, .number(UInt64(clamping: interval.components.seconds))),
+            .field("pong", 8, .flag(outbox.format != .eventStream)),
+        ]
+        outbox.reply(.field("connect", 5, .message(sessionFields + fields)), to: id)
+        outbox.wake(after: interval)
+        subscriptions.startAll(&outbox)
+        while let command = backlog.removeFirst(waitingFor: nil) { run(command) }
+    }
+
+    private func refresh(token: String, id: UInt64) throws(CentrifugoError) {
+        do { try identity.refresh(token: token, at: clock()) } catch {
+            // After an error reply, clients would stop for good.
+            throw error.code == .tokenExpired ? CentrifugoError(.connectionExpired) : error
+        }
+        outbox.request(identity.command, for: .confirm(id: id, .field("refresh", 14, .message(sessionFields))))
+    }
+
+    private var sessionFields: [CentrifugoField] {
+        let fields: [CentrifugoField] = [.field("client", 1, .text(client)), .field("version", 2, .text(Version.text))]
+        return fields + [CentrifugoField].expiry(identity.expiry, at: clock(), first: 3)
+    }
+
+    // MARK: Replies and notices
+
+    package func steps(for reply: Reply, to reference: RequestReference) -> [DialectStep] {
+        switch (outbox.takePurpose(of: reference), reply) {
+        case (nil, _): break
+        case (.connect, _): finishConnecting()
+        case (.subscription(let topic), _):
+            subscriptions.advance(topic, with: reply, at: clock(), &outbox)
+            finishConnecting()
+            while isSettled(topic), let command = backlog.removeFirst(waitingFor: topic) { run(command) }
+        case (.confirm(let id, _), .refused(let refusal)): outbox.fail(CentrifugoError(refusal), id: id)
+        case (.confirm(let id, let result), _): outbox.reply(result, to: id)
+        case (.query(let id, let query), _):
+            do { outbox.reply(try query.result(of: reply), to: id) } catch { outbox.fail(error, id: id) }
+        case (.rpc(let id), .requested(.part(_, let payload, _, _))):
+            let data = CentrifugoData(bytes: payload, type: .json)
+            outbox.reply(.field("rpc", 13, .message([.field("data", 1, .data(data))])), to: id)
+        case (.rpc(let id), .requested): outbox.reply(.field("rpc", 13, .message([])), to: id)
+        case (.rpc(let id), .refused(.topicUnknown(let name))):
+            // Centrifugo answers 108 if no RPC is set up.
+            let code: CentrifugoError.Code = identity.settings.usesRoles ? .methodNotFound : .notAvailable
+            outbox.fail(CentrifugoError(code, Refusal.topicUnknown(name).sentence), id: id)
+        case (.rpc(let id), _): outbox.fail(CentrifugoError(reply: reply), id: id)
+        }
+        return outbox.takeSteps()
+    }
+
+    package func steps(for notice: Notice, on branch: BranchID?) -> [DialectStep] {
+        switch notice {
+        case .opened(let session, _, _):
+            client = session
+            if case .requested(let request) = stage { connect(request, id: 0) }
+        case .event(let item): outbox.send(encoding.encode(item))
+        case .presence(let event): subscriptions[event.key.place.topic]?.push(event, &outbox)
+        case .gap(let topic, _) where isSettled(topic) && subscriptions[topic]?.isPositioned == true:
+            subscriptions.end(topic, .insufficientState, &outbox)
+        case .subscriptionEnded(let topic, let refusal) where isSettled(topic):
+            let isDenied = CentrifugoError(refusal).code == .permissionDenied
+            subscriptions.end(topic, isDenied ? .final : .insufficientState, &outbox)
+        case .instruction(let payload): obey(payload)
+        default: break
+        }
+        return outbox.takeSteps()
+    }
+
+    private func obey(_ payload: [UInt8]) {
+        // The sender has checked the instruction. Only one from a newer version of Roost can be unreadable.
+        guard let instruction = try? CentrifugoInstruction(payload: payload), instruction.applies(to: client) else {
+            return
+        }
+        switch instruction.action {
+        case .inChannel(let name, let action):
+            run(CentrifugoCommand(id: 0, action: .inChannel(name, action), size: payload.count))
+        case .disconnect(let code, let reason): outbox.close(code: code, reason: reason)
+        case .expire(let time):
+            if let time, time <= clock() { return outbox.fail(CentrifugoError(.connectionExpired)) }
+            identity.expire(at: time)
+            outbox.request(identity.command)
+            guard case .connected = stage else { return }
+            outbox.push(.field("refresh", 12, .message(.expiry(time, at: clock(), first: 1))))
+        }
+    }
+
+    /// Sends a ping, or checks that it was answered.
+    package func stepsWhenDue() -> [DialectStep] {
+        let settings = identity.settings
+        subscriptions.expire(before: clock() - settings.subscriptionGrace, &outbox)
+        switch ping {
+        case .idle:
+            ping = outbox.format == .eventStream ? .answered : .unanswered
+            outbox.send(outbox.format.frame([]))
+            outbox.wake(after: settings.pongTimeout)
+        case .answered:
+            ping = .idle
+            outbox.wake(after: settings.pingInterval - settings.pongTimeout)
+        case .unanswered: outbox.fail(CentrifugoError(.noPong))
+        }
+        return outbox.takeSteps()
+    }
+}
+
+extension CentrifugoConversation: StreamDialect {
+    package static let contentType = "text/event-stream"
+
+    /// Opens an event stream. The query parameter `cf_connect` holds the `connect` request.
+    package static func open(
+        _ context: ConversationContext, _ request: StreamRequest
+    ) -> Result<any StreamDialect, Refusal> {
+        Result { () throws(Refusal) -> any StreamDialect in
+            let reader = try CentrifugoReader(json: Array((request.query("cf_connect") ?? "{}").utf8))
+            let conversation = CentrifugoConversation(context, .eventStream)
+            conversation.stage = .requested(try CentrifugoCommand.Connect(reader))
+            return conversation
+        }
+    }
+
+    package var opening: [UInt8] { [] }
+
+    package var heartbeat: [UInt8] { Array(":\n\n".utf8) }
+
+    package func ending(of item: Sequenced) -> [UInt8] { [] }
+
+    package func closeEvent(code: UInt16, reason: String) -> [UInt8] {
+        let code = closeCode(for: code, reason: reason)
+        let fields: [CentrifugoField] = [
+            .field("code", .number(UInt64(code))), .field("reason", .text(reason)),
+            .field("reconnect", .flag(code % 1_000 < 500)),
+        ]
+        return outbox.format.push(.field("disconnect", .message(fields)))
+    }
+}

@@ -1,0 +1,106 @@
+import Broker
+import Model
+
+/// Who a connection is. Checks the tokens that the client sends.
+struct CentrifugoIdentity {
+    private let authority: any CentrifugoAuthority
+    /// Whether the page that opened the connection may connect without a token.
+    private var isOriginAllowed: Bool
+    /// Until `connect`, the result of the upgrade request; nil if it was not authenticated.
+    private var principal: Principal?
+    private(set) var info: CentrifugoData?
+    private(set) var expiry: WallTime?
+
+    init(_ authority: any CentrifugoAuthority, isOriginAllowed: Bool) {
+        self.authority = authority
+        self.isOriginAllowed = isOriginAllowed
+    }
+
+    var settings: CentrifugoSettings { authority.settings }
+
+    var user: String { principal?.user ?? "" }
+
+    /// Records the credentials of the upgrade request. They apply if `connect` has no token.
+    mutating func upgraded(_ verdict: Result<Principal, Refusal>) {
+        switch verdict {
+        case .success(let found): if settings.usesRoles { principal = found }
+        case .failure(.originForbidden): isOriginAllowed = false
+        case .failure: break
+        }
+    }
+
+    /// Checks the token of `connect`. Returns the server-side subscriptions.
+    mutating func connect(
+        token text: String, at now: WallTime
+    ) throws(CentrifugoError) -> [(channel: String, grant: CentrifugoGrant)] {
+        let token = try connectionToken(text, at: now)
+        if let token {
+            try adopt(token, at: now)
+        } else if principal == nil {
+            guard settings.allowsAnonymous, isOriginAllowed else {
+                throw CentrifugoError(.protocolViolation, "\"connect\" needs a token")
+            }
+            try adopt(nil, at: now)
+        } else {
+            expiry = principal?.expiry
+        }
+        var subscriptions = token?.subscriptions ?? []
+        if let prefix = settings.personalPrefix, !user.isEmpty {
+            subscriptions.append((prefix + user, CentrifugoGrant()))
+        }
+        return subscriptions
+    }
+
+    mutating func refresh(token text: String, at now: WallTime) throws(CentrifugoError) {
+        guard let token = try connectionToken(text, at: now), token.user == user else {
+            throw CentrifugoError(.invalidToken, "a refresh needs a token of the same user")
+        }
+        try adopt(token, at: now)
+    }
+
+    /// Sets the expiry that the application has chosen through the server API.
+    mutating func expire(at time: WallTime?) { expiry = time }
+
+    /// The command that gives the session this identity.
+    var command: Command {
+        guard var principal else { return .refuse(.authenticationRequired) }
+        principal.expiry = expiry.map { $0 + settings.connectionGrace }
+        return .assume(principal)
+    }
+
+    /// Checks a subscription token. Returns nil if there is none.
+    func grant(
+        token text: String, for channel: CentrifugoChannel, at now: WallTime
+    ) throws(CentrifugoError) -> CentrifugoGrant? {
+        let token: CentrifugoToken?
+        do { token = try CentrifugoToken.verify(text, isForSubscription: true, by: authority, at: now) } catch {
+            throw Self.error(error, otherwise: .permissionDenied)
+        }
+        guard let token else { return nil }
+        guard token.channel.utf8.elementsEqual(channel.name.utf8), token.user == user else {
+            throw CentrifugoError(.invalidToken, "the subscription token is for another channel or user")
+        }
+        return token.grant
+    }
+
+    private func connectionToken(_ text: String, at now: WallTime) throws(CentrifugoError) -> CentrifugoToken? {
+        do { return try CentrifugoToken.verify(text, isForSubscription: false, by: authority, at: now) } catch {
+            throw Self.error(error, otherwise: .invalidToken)
+        }
+    }
+
+    private mutating func adopt(_ token: CentrifugoToken?, at now: WallTime) throws(CentrifugoError) {
+        guard token?.channel.isEmpty ?? true else {
+            throw CentrifugoError(.invalidToken, "a connection token must not have the claim \"channel\"")
+        }
+        if settings.requiresUser, token?.user == "" { throw CentrifugoError(.invalidToken, "\"sub\" is empty") }
+        do { principal = try authority.principal(user: token?.user ?? "", claims: token?.claims, at: now) } catch {
+            throw Self.error(error, otherwise: .invalidToken)
+        }
+        (info, expiry) = (token?.grant.info, token?.grant.expiry)
+    }
+
+    private static func error(_ refusal: Refusal, otherwise code: CentrifugoError.Code) -> CentrifugoError {
+        refusal == .authenticationExpired ? CentrifugoError(.tokenExpired) : CentrifugoError(code, refusal.sentence)
+    }
+}

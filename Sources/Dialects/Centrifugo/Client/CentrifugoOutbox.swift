@@ -1,0 +1,75 @@
+import Broker
+import Model
+
+/// Collects a conversation's steps, and remembers what each pending request to the broker is for.
+struct CentrifugoOutbox {
+    let format: CentrifugoFormat
+    private var steps: [DialectStep] = []
+    /// Bounded by the broker's limit on a session's pending requests.
+    private var pending: [UInt32: Purpose] = [:]
+    private var lastNumber: UInt32 = 0
+    private(set) var isClosed = false
+
+    enum Purpose {
+        case connect
+        /// The next step in setting up a subscription.
+        case subscription(TopicName)
+        /// A command whose result is known in advance.
+        case confirm(id: UInt64, CentrifugoField)
+        case query(id: UInt64, CentrifugoQuery)
+        case rpc(id: UInt64)
+    }
+
+    init(_ format: CentrifugoFormat) { self.format = format }
+
+    var stepCount: Int { steps.count }
+
+    mutating func takeSteps() -> [DialectStep] {
+        defer { steps = [] }
+        return steps
+    }
+
+    /// - Parameter purpose: nil if the reply is not needed.
+    mutating func request(_ command: Command, for purpose: Purpose? = nil) {
+        lastNumber &+= 1
+        pending[lastNumber] = purpose
+        let reference = RequestReference(id: nil, method: "", wantsReply: purpose != nil, batch: lastNumber)
+        steps.append(.request(Request(reference: reference, command: command)))
+    }
+
+    /// Counts a command towards the rate limit, unless one of the steps from `first` on is a request.
+    mutating func charge(unlessRequestedFrom first: Int) {
+        if !steps[first...].contains(where: { if case .request = $0 { true } else { false } }) { request(.ping) }
+    }
+
+    /// Returns nil for all but the first reply to a request.
+    mutating func takePurpose(of reference: RequestReference) -> Purpose? {
+        reference.batch.flatMap { pending.removeValue(forKey: $0) }
+    }
+
+    mutating func send(_ frame: [UInt8]) { steps.append(format == .protobuf ? .sendBinary(frame) : .send(frame)) }
+
+    mutating func push(_ content: CentrifugoField, in channel: String? = nil) {
+        send(format.push(content, in: channel))
+    }
+
+    mutating func reply(_ result: CentrifugoField, to id: UInt64) {
+        send(format.frame([.field("id", 1, id == 0 ? nil : .number(id)), result]))
+    }
+
+    /// Closes the connection or sends an error reply, depending on the error. A command without an id gets no reply.
+    mutating func fail(_ error: CentrifugoError, id: UInt64 = 0) {
+        if error.closesConnection {
+            close(code: error.code.rawValue, reason: error.message)
+        } else if id > 0 {
+            reply(.field("error", 2, .message(error.fields)), to: id)
+        }
+    }
+
+    mutating func close(code: UInt16, reason: String) {
+        steps.append(.close(code: code, reason: reason))
+        isClosed = true
+    }
+
+    mutating func wake(after delay: Duration) { steps.append(.wake(after: delay)) }
+}

@@ -1,0 +1,211 @@
+import Broker
+import Model
+
+/// A connection's subscription to one channel.
+///
+/// The client must get the result, with the recovered publications, before any push. So the setup has these steps:
+///
+/// 1. Subscribe with a condition that no message meets. This checks permissions, creates the topic and joins presence.
+/// 2. Read the current position, and the publications that the client has missed.
+/// 3. Send the result.
+/// 4. Subscribe again, from where the read ended.
+struct CentrifugoSubscription {
+    let channel: CentrifugoChannel
+    let cause: Cause
+    /// nil if the namespace or the user's roles allow the subscription.
+    var grant: CentrifugoGrant?
+    private(set) var stage = Stage.joining
+    /// nil once the subscription is live.
+    private var setup: Setup?
+    private let isRecoverable: Bool
+    /// Whether the client is told when it misses publications.
+    private(set) var isPositioned: Bool
+    private let receivesJoinLeave: Bool
+
+    /// How many joins and leaves can wait for the result. Further ones are dropped.
+    private static let heldLimit = 64
+
+    enum Cause: Equatable {
+        case command(id: UInt64)
+        case connect
+        case serverAPI
+    }
+
+    enum Stage {
+        case joining, recovering, findingNewest
+        /// The result can be sent.
+        case ready
+        /// The result has been sent.
+        case starting
+        case live
+    }
+
+    private final class Setup {
+        var subscribe: Command.Subscribe
+        let request: CentrifugoCommand.Subscribe
+        let filter: HeaderCondition?
+        /// The position in the result, and the publications after it; nil if the client has not recovered.
+        var position: Bookmark?
+        var recovered: [Sequenced]?
+        var heldPushes: [[UInt8]] = []
+
+        init(_ subscribe: Command.Subscribe, _ request: CentrifugoCommand.Subscribe, _ filter: HeaderCondition?) {
+            (self.subscribe, self.request, self.filter) = (subscribe, request, filter)
+        }
+    }
+
+    init(
+        _ channel: CentrifugoChannel, _ request: CentrifugoCommand.Subscribe, grant: CentrifugoGrant?, cause: Cause,
+        _ identity: CentrifugoIdentity
+    ) throws(CentrifugoError) {
+        func has(_ option: CentrifugoNamespace.Option) -> Bool {
+            grant?.overrides[option] ?? channel.namespace.options.contains(option)
+        }
+        let user = identity.user
+        guard grant != nil || channel.allows(.subscribe, to: user, isSubscribed: false) else {
+            throw CentrifugoError(.permissionDenied, "the channel needs a subscription token")
+        }
+        let filter: HeaderCondition?
+        do { filter = try request.filter?.get() } catch { throw CentrifugoError(error) }
+        guard filter == nil || has(.allowTagsFilter) else {
+            throw CentrifugoError(.badRequest, "a filter needs allow_tags_filter in the channel's namespace")
+        }
+        (self.channel, self.grant, self.cause) = (channel, grant, cause)
+        let mayRead = cause == .serverAPI || channel.allows(.history, to: user, isSubscribed: true)
+        let wantsRecovery = request.wantsRecovery || request.since != nil
+        let recovers = has(.forceRecovery) || wantsRecovery && (mayRead || has(.allowRecovery))
+        isRecoverable = recovers
+        isPositioned =
+            recovers || has(.forcePositioning) || request.wantsPosition && (mayRead || has(.allowPositioning))
+        let asksForJoinLeave = request.wantsJoinLeave && channel.allows(.presence, to: user, isSubscribed: true)
+        receivesJoinLeave = has(.joinLeave) && (has(.forcePushJoinLeave) || asksForJoinLeave)
+
+        var subscribe = Command.Subscribe(filters: [TopicFilter(channel.topic)])
+        subscribe.conditions = filter.map { [.headers($0)] } ?? []
+        let isOwnedByUser = identity.settings.usesRoles && grant == nil
+        subscribe.channel.missingTopic = .create(channel.topicDefaults(isOwnedByUser: isOwnedByUser))
+        if grant != nil { subscribe.channel.grant = [.read, .create] }
+        if has(.presence) || has(.joinLeave) {
+            let info = CentrifugoInfo(connection: identity.info, channel: grant?.info)
+            subscribe.presence = .member
+            subscribe.channel.identity = MemberIdentity(user: user, state: info.json)
+        }
+        setup = Setup(subscribe, request, filter)
+    }
+
+    /// The size of the recovered publications that wait to be sent, in bytes.
+    var heldBytes: Int { setup?.recovered?.reduce(0) { $0 + $1.record.payloadCount } ?? 0 }
+
+    func join(_ outbox: inout CentrifugoOutbox) {
+        guard var muted = setup?.subscribe else { return }
+        muted.conditions.append(.anyEvent([]))
+        outbox.request(.subscribe(muted), for: .subscription(channel.topic))
+    }
+
+    /// Continues the setup after a reply from the broker.
+    ///
+    /// - Parameter holdsPublications: whether recovered publications go into the result. Otherwise they follow as pushes.
+    mutating func advance(
+        with reply: Reply, holdsPublications: Bool, _ outbox: inout CentrifugoOutbox
+    ) throws(CentrifugoError) {
+        switch (stage, reply) {
+        case (.joining, .subscribed) where channel.namespace.history == nil,
+            (.recovering, .refused(.notSupported)), (.findingNewest, .refused(.notSupported)):
+            (stage, isPositioned) = (.ready, false)
+        case (.joining, .subscribed):
+            guard isRecoverable, let since = setup?.request.since else { return findNewest(&outbox) }
+            var history = NumberedHistory(channel.topic, from: .local(.newest), limit: 1, isBackward: true)
+            if !channel.namespace.recoversNewestOnly {
+                guard let start = since.start else { return try giveUpRecovery(&outbox) }
+                history = NumberedHistory(channel.topic, from: start, limit: CentrifugoQuery.clientLimit)
+            }
+            stage = .recovering
+            outbox.request(.numberedHistory(history), for: .subscription(channel.topic))
+        case (.recovering, .numbered(let page)):
+            if recover(page, holdsPublications) { stage = .ready } else { try giveUpRecovery(&outbox) }
+        case (.findingNewest, .numbered(let numbered)):
+            setup?.position = Bookmark(issuer: numbered.newest.issuer, number: numbered.page.number ?? 0)
+            setup?.subscribe.since = .start(.cursor(numbered.page.cursor))
+            stage = .ready
+        case (.starting, .subscribed): (stage, setup) = (.live, nil)
+        case (.recovering, .refused(.topicUnknown)), (.findingNewest, .refused(.topicUnknown)):
+            throw CentrifugoError(.internalServerError, "the channel's topic was deleted just now")
+        default: throw CentrifugoError(reply: reply)
+        }
+    }
+
+    /// Returns false if publications are missing between the client's position and the page.
+    private func recover(_ numbered: NumberedPage, _ holdsPublications: Bool) -> Bool {
+        var page = numbered.page
+        guard let setup, let since = setup.request.since, let newest = page.number, page.gaps.isEmpty else {
+            return false
+        }
+        let isLocal = since.epoch.isEmpty || since.epoch == numbered.newest.epoch
+        if !channel.namespace.recoversNewestOnly {
+            if isLocal, since.offset > newest { return false }
+        } else if since.epoch == numbered.newest.epoch, since.offset == newest {
+            page.messages = []
+        } else if page.messages.isEmpty {
+            return false
+        }
+        let offset = page.messages.first?.number?.subtractingWithSaturation(1) ?? newest
+        while !holdsPublications, let record = page.messages.popLast()?.record, let message = record.message {
+            page.cursor.rewind(record.partition(of: message), before: message.offset)
+        }
+        // A client from another node may already have the messages that arrived here last. Its position must pass them.
+        if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }
+        setup.position = Bookmark(issuer: numbered.newest.issuer, number: offset)
+        setup.recovered = page.messages
+        setup.subscribe.since = .start(.cursor(page.cursor))
+        return true
+    }
+
+    private mutating func giveUpRecovery(_ outbox: inout CentrifugoOutbox) throws(CentrifugoError) {
+        if setup?.request.requiresRecovery == true { throw CentrifugoError(.unrecoverablePosition) }
+        findNewest(&outbox)
+    }
+
+    private mutating func findNewest(_ outbox: inout CentrifugoOutbox) {
+        stage = .findingNewest
+        let history = NumberedHistory(channel.topic, from: .local(.newest))
+        outbox.request(.numberedHistory(history), for: .subscription(channel.topic))
+    }
+
+    /// A `SubscribeResult`, or for the server API the push `Subscribe`, whose fields have other numbers.
+    func result(at now: WallTime) -> CentrifugoField.Value {
+        let (position, isPush) = (isPositioned ? setup?.position : nil, cause == .serverAPI)
+        var fields: [CentrifugoField] = [
+            .field("recoverable", isPush ? 1 : 3, .flag(isPositioned && isRecoverable)),
+            .field("positioned", isPush ? 6 : 10, .flag(isPositioned)),
+            .field("epoch", isPush ? 4 : 6, position.map { .text($0.epoch) }),
+            .field("offset", isPush ? 5 : 9, position.map { .number($0.number) }),
+            .field("data", isPush ? 7 : 11, grant?.data.map { .data($0) }),
+        ]
+        guard !isPush, let setup else { return .message(fields) }
+        fields.append(.field("was_recovering", 12, .flag(setup.request.since != nil)))
+        if let recovered = setup.recovered {
+            fields.append(.field("recovered", 8, .flag(true)))
+            fields.append(.field("publications", 7, CentrifugoPublication.list(recovered, matching: setup.filter)))
+        }
+        return .message(fields + [CentrifugoField].expiry(grant?.expiry, at: now, first: 1))
+    }
+
+    /// Starts the pushes. Call it after the result has been sent.
+    mutating func start(_ outbox: inout CentrifugoOutbox) {
+        guard let setup else { return }
+        stage = .starting
+        for push in setup.heldPushes { outbox.send(push) }
+        (setup.heldPushes, setup.recovered) = ([], nil)
+        outbox.request(.subscribe(setup.subscribe), for: .subscription(channel.topic))
+    }
+
+    func push(_ event: PresenceEvent, _ outbox: inout CentrifugoOutbox) {
+        guard receivesJoinLeave, event.what != .updated else { return }
+        let info = CentrifugoInfo(json: event.entry.state).fields(user: event.entry.user, client: event.key.connection)
+        let content = CentrifugoField.Value.message([.field("info", 1, .message(info))])
+        let push = outbox.format.push(
+            event.what == .joined ? .field("join", 5, content) : .field("leave", 6, content), in: channel.name)
+        guard let setup, stage != .starting else { return outbox.send(push) }
+        if setup.heldPushes.count < Self.heldLimit { setup.heldPushes.append(push) }
+    }
+}

@@ -1,0 +1,143 @@
+import Broker
+import Model
+
+/// The subscriptions of one connection.
+struct CentrifugoSubscriptions {
+    private var subscriptions: [TopicName: CentrifugoSubscription] = [:]
+    /// How many subscriptions the reply to `connect` still waits for.
+    private(set) var connectingCount = 0
+    private var connectBytes = 0
+
+    /// Once the reply to `connect` has this many bytes of recovered publications, the others follow as pushes.
+    private static let connectByteLimit = 1 << 20
+
+    /// Why the server ends a subscription. The raw value is the code of the push; from 2500, clients subscribe again.
+    enum End: UInt64 {
+        case final = 2000
+        case insufficientState = 2500
+        case expired
+    }
+
+    subscript(topic: TopicName) -> CentrifugoSubscription? { subscriptions[topic] }
+
+    mutating func add(
+        _ subscription: CentrifugoSubscription, limit: Int, _ outbox: inout CentrifugoOutbox
+    ) throws(CentrifugoError) {
+        guard subscriptions[subscription.channel.topic] == nil else { throw CentrifugoError(.alreadySubscribed) }
+        guard subscriptions.count < limit else {
+            let code: CentrifugoError.Code =
+                if case .command = subscription.cause { .limitExceeded } else { .channelLimit }
+            throw CentrifugoError(code, "a connection may have at most \(limit) channels")
+        }
+        subscriptions[subscription.channel.topic] = subscription
+        if subscription.cause == .connect { connectingCount += 1 }
+        subscription.join(&outbox)
+    }
+
+    /// Continues the setup of a subscription after a reply from the broker.
+    mutating func advance(_ topic: TopicName, with reply: Reply, at now: WallTime, _ outbox: inout CentrifugoOutbox) {
+        guard var subscription = subscriptions[topic] else { return }
+        let holdsPublications =
+            switch subscription.cause {
+            case .command: true
+            case .connect: connectBytes < Self.connectByteLimit
+            case .serverAPI: false
+            }
+        do { try subscription.advance(with: reply, holdsPublications: holdsPublications, &outbox) } catch {
+            return fail(subscription, error, &outbox)
+        }
+        defer { subscriptions[topic] = subscription }
+        guard subscription.stage == .ready else { return }
+        switch subscription.cause {
+        case .command(let id): outbox.reply(.field("subscribe", 6, subscription.result(at: now)), to: id)
+        case .serverAPI:
+            outbox.push(.field("subscribe", 9, subscription.result(at: now)), in: subscription.channel.name)
+        case .connect:
+            connectingCount -= 1
+            connectBytes += subscription.heldBytes
+            return
+        }
+        subscription.start(&outbox)
+    }
+
+    private mutating func fail(
+        _ subscription: CentrifugoSubscription, _ error: CentrifugoError, _ outbox: inout CentrifugoOutbox
+    ) {
+        let topic = subscription.channel.topic
+        guard subscription.stage != .starting else { return end(topic, .insufficientState, &outbox) }
+        remove(topic, &outbox)
+        if case .command(let id) = subscription.cause { return outbox.fail(error, id: id) }
+        if subscription.cause == .connect { connectingCount -= 1 }
+        // Reconnecting is the only way in which a client can retry a server-side subscription.
+        if error.isTemporary { outbox.fail(CentrifugoError(.serverError, error.detail)) }
+    }
+
+    /// The field `subs` of the reply to `connect`; nil if there are no subscriptions.
+    func results(at now: WallTime) -> CentrifugoField.Value? {
+        guard !subscriptions.isEmpty else { return nil }
+        return .map(subscriptions.sorted { $0.key < $1.key }.map { ($0.value.channel.name, $0.value.result(at: now)) })
+    }
+
+    /// Starts the pushes after the reply to `connect`.
+    mutating func startAll(_ outbox: inout CentrifugoOutbox) {
+        for topic in subscriptions.keys.sorted() { subscriptions[topic]?.start(&outbox) }
+    }
+
+    mutating func renew(_ topic: TopicName, with grant: CentrifugoGrant) { subscriptions[topic]?.grant = grant }
+
+    mutating func remove(
+        _ topic: TopicName, for purpose: CentrifugoOutbox.Purpose? = nil, _ outbox: inout CentrifugoOutbox
+    ) {
+        subscriptions[topic] = nil
+        outbox.request(.unsubscribe([TopicFilter(topic)]), for: purpose)
+    }
+
+    /// Ends a subscription and tells the client.
+    mutating func end(_ topic: TopicName, _ end: End, _ outbox: inout CentrifugoOutbox) {
+        guard let subscription = subscriptions[topic] else { return }
+        remove(topic, &outbox)
+        let error = CentrifugoError(end == .expired ? .subscriptionExpired : .insufficientState)
+        let isServerSide = subscription.cause == .connect || subscription.cause == .serverAPI
+        guard end == .final || !isServerSide else { return outbox.fail(error) }
+        let fields: [CentrifugoField] = [
+            .field("code", 2, .number(end.rawValue)),
+            .field("reason", 3, .text(end == .final ? "server unsubscribe" : error.message)),
+        ]
+        outbox.push(.field("unsubscribe", 7, .message(fields)), in: subscription.channel.name)
+    }
+
+    /// Ends the subscriptions whose tokens expired before a time.
+    mutating func expire(before time: WallTime, _ outbox: inout CentrifugoOutbox) {
+        for (topic, subscription) in subscriptions where subscription.stage == .live {
+            if let expiry = subscription.grant?.expiry, expiry < time { end(topic, .expired, &outbox) }
+        }
+    }
+}
+
+/// Commands that wait until the connection, or the subscription to their channel, is set up. Clients do not wait for
+/// one reply before they send the next command.
+struct CentrifugoBacklog {
+    /// The key nil stands for the connection.
+    private var commands: [TopicName?: [CentrifugoCommand]] = [:]
+    private var count = 0
+    private var bytes = 0
+
+    /// A client that exceeds one of these limits is disconnected.
+    private static let countLimit = 2 * CentrifugoFormat.commandLimit
+    private static let byteLimit = 2 << 20
+
+    mutating func append(_ command: CentrifugoCommand, waitingFor topic: TopicName?) throws(CentrifugoError) {
+        guard count < Self.countLimit, bytes < Self.byteLimit else {
+            throw CentrifugoError(.tooManyCommands, "wait for the replies to \"connect\" and \"subscribe\"")
+        }
+        commands[topic, default: []].append(command)
+        (count, bytes) = (count + 1, bytes + command.size)
+    }
+
+    mutating func removeFirst(waitingFor topic: TopicName?) -> CentrifugoCommand? {
+        guard let command = commands[topic]?.removeFirst() else { return nil }
+        if commands[topic]?.isEmpty == true { commands[topic] = nil }
+        (count, bytes) = (count - 1, bytes - command.size)
+        return command
+    }
+}

@@ -1,0 +1,108 @@
+import Broker
+import Model
+
+/// A command from a client.
+struct CentrifugoCommand {
+    /// 0 if the command gets no reply.
+    let id: UInt64
+    let action: Action
+    /// The size on the wire, in bytes.
+    let size: Int
+
+    enum Action {
+        case pong
+        case connect(Connect)
+        case refresh(token: String)
+        case rpc(method: String, CentrifugoData?)
+        case send
+        case inChannel(String, ChannelAction)
+    }
+
+    enum ChannelAction {
+        case subscribe(Subscribe)
+        case unsubscribe
+        case refresh(token: String)
+        case publish(CentrifugoData?)
+        case query(CentrifugoQuery)
+        /// The application subscribes the connection through the server API.
+        case serverSubscribe(CentrifugoGrant, since: CentrifugoPosition?)
+        case serverUnsubscribe
+    }
+
+    struct Connect {
+        let token: String
+        /// The server-side subscriptions that the client wants, or wants to recover.
+        let subscriptions: [(channel: String, request: Subscribe)]
+
+        init(_ reader: CentrifugoReader) throws(Refusal) {
+            token = try reader.text("token", 1)
+            subscriptions = try reader.map("subs", 3).map { entry throws(Refusal) in
+                (entry.key, try Subscribe(entry.value))
+            }
+        }
+    }
+
+    struct Subscribe {
+        var token = ""
+        /// Where to recover from.
+        var since: CentrifugoPosition?
+        var wantsPosition = false
+        var wantsRecovery = false
+        var wantsJoinLeave = false
+        /// Whether a failed recovery is an error.
+        var requiresRecovery = false
+        /// The filter on tags, or why it is invalid.
+        var filter: Result<HeaderCondition, Refusal>?
+    }
+}
+
+extension CentrifugoCommand {
+    init(_ reader: CentrifugoReader, size: Int) throws(Refusal) {
+        self.init(id: try reader.unsigned("id", 1), action: try Self.action(in: reader), size: size)
+        switch action {
+        case .send: break
+        case .pong: guard id == 0 else { throw .invalidMessage("the command has no known method") }
+        default: guard id > 0 else { throw .invalidMessage("a command needs an \"id\" above 0") }
+        }
+    }
+
+    private static func action(in reader: CentrifugoReader) throws(Refusal) -> Action {
+        func inChannel(_ body: CentrifugoReader, _ action: ChannelAction) throws(Refusal) -> Action {
+            .inChannel(try body.text("channel", 1), action)
+        }
+        if let body = try reader.message("publish", 7) { return try inChannel(body, .publish(body.data("data", 2))) }
+        if let body = try reader.message("connect", 4) { return .connect(try Connect(body)) }
+        if let body = try reader.message("subscribe", 5) { return try inChannel(body, .subscribe(Subscribe(body))) }
+        if let body = try reader.message("unsubscribe", 6) { return try inChannel(body, .unsubscribe) }
+        if let body = try reader.message("presence", 8) { return try inChannel(body, .query(.presence)) }
+        if let body = try reader.message("presence_stats", 9) { return try inChannel(body, .query(.presenceStats)) }
+        if let body = try reader.message("history", 10) {
+            return try inChannel(body, .query(CentrifugoQuery(history: body, limit: CentrifugoQuery.clientLimit)))
+        }
+        if try reader.message("send", 12) != nil { return .send }
+        if let body = try reader.message("rpc", 13) {
+            return try .rpc(method: body.text("method", 2), body.data("data", 1))
+        }
+        if let body = try reader.message("refresh", 14) { return .refresh(token: try body.text("token", 1)) }
+        if let body = try reader.message("sub_refresh", 15) {
+            return try inChannel(body, .refresh(token: body.text("token", 2)))
+        }
+        return .pong
+    }
+}
+
+extension CentrifugoCommand.Subscribe {
+    init(_ reader: CentrifugoReader) throws(Refusal) {
+        token = try reader.text("token", 2)
+        if try reader.flag("recover", 3) {
+            since = try CentrifugoPosition(offset: reader.unsigned("offset", 7), epoch: reader.text("epoch", 6))
+        }
+        wantsPosition = try reader.flag("positioned", 9)
+        wantsRecovery = try reader.flag("recoverable", 10)
+        wantsJoinLeave = try reader.flag("join_leave", 11)
+        requiresRecovery = try reader.integer("flag", 14) & 2 != 0
+        filter = try reader.message("tf", 13).map { node in
+            Result { () throws(Refusal) in try CentrifugoTagFilter.condition(node) }
+        }
+    }
+}

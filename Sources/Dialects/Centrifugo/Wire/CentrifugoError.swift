@@ -1,0 +1,88 @@
+import Broker
+
+/// Why a command or an API call fails.
+struct CentrifugoError: Error {
+    let code: Code
+    /// What was wrong. It follows Centrifugo's standard text in the message.
+    let detail: String?
+
+    /// Codes below 1000 are error replies. The others are close codes: clients reconnect only after those below 3500.
+    enum Code: UInt16 {
+        case internalServerError = 100
+        case unknownChannel = 102
+        case permissionDenied, methodNotFound, alreadySubscribed, limitExceeded, badRequest, notAvailable, tokenExpired
+        case tooManyRequests = 111
+        case unrecoverablePosition
+        /// A responder has failed. Centrifugo leaves the codes from 400 to applications.
+        case responderFailed = 500
+        case shutdown = 3001
+        case serverError = 3004
+        case connectionExpired, subscriptionExpired
+        case insufficientState = 3010
+        case noPong = 3012
+        case tooManyCommands
+        case invalidToken = 3500
+        case protocolViolation, stale, forceDisconnect
+        case channelLimit = 3505
+        case inappropriateProtocol
+
+        /// Centrifugo's standard text: in most cases the words of the name.
+        var text: String {
+            switch self {
+            case .protocolViolation: Code.badRequest.text
+            case .tooManyCommands: Code.tooManyRequests.text
+            default: "\(self)".map { $0.isUppercase ? " " + $0.lowercased() : String($0) }.joined()
+            }
+        }
+    }
+
+    init(_ code: Code, _ detail: String? = nil) {
+        self.code = code
+        self.detail = detail
+    }
+
+    init(_ refusal: Refusal) {
+        let code: Code =
+            switch refusal {
+            case .authenticationRequired, .authenticationFailed, .permissionDenied, .originForbidden: .permissionDenied
+            case .authenticationExpired: .tokenExpired
+            case .invalidMessage, .topicExists, .queryWrong, .memberNeeded: .badRequest
+            case .topicUnknown, .tableUnknown: .unknownChannel
+            case .notSupported, .notATable, .rowUnknown, .memberUnknown, .scheduleUnknown: .notAvailable
+            case .cursorTooOld: .unrecoverablePosition
+            case .subscriptionLimit, .presenceLimit, .groupLimit, .scheduleLimit: .limitExceeded
+            case .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .traceLimit, .queryLimit,
+                .queryShare, .queryLine, .backupUnderWay, .requestFailed(.allBusy), .requestFailed(.tooMany),
+                .requestFailed(.nodeBusy):
+                .tooManyRequests
+            case .requestFailed(.nobody): .methodNotFound
+            case .requestFailed(.responderFailed): .responderFailed
+            case .requestFailed, .notReplicated, .draining, .unavailable, .internal: .internalServerError
+            }
+        self.init(code, refusal.sentence)
+    }
+
+    /// The error for a reply that is not the expected one.
+    init(reply: Reply) {
+        if case .refused(let refusal) = reply { self.init(refusal) } else { self.init(.internalServerError) }
+    }
+
+    /// Converts an error from code that both parses and checks a request.
+    init(caught error: any Error) {
+        self = error as? CentrifugoError ?? CentrifugoError(error as? Refusal ?? .internal("the request failed"))
+    }
+
+    var closesConnection: Bool { code.rawValue >= Code.shutdown.rawValue }
+
+    /// Whether clients should try again.
+    var isTemporary: Bool { code == .internalServerError || code == .tooManyRequests }
+
+    var message: String { code.text + (detail.map { ": " + $0 } ?? "") }
+
+    var fields: [CentrifugoField] {
+        [
+            .field("code", 1, .number(UInt64(code.rawValue))), .field("message", 2, .text(message)),
+            .field("temporary", 3, .flag(isTemporary)),
+        ]
+    }
+}

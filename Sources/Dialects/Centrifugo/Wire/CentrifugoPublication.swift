@@ -1,0 +1,74 @@
+import Broker
+import JSON
+import Model
+
+/// Writes messages as publications.
+enum CentrifugoPublication {
+    /// Holds the publisher's ``CentrifugoInfo``. Only messages from Centrifugo clients have it.
+    static let infoHeader = ":centrifugo-info"
+    /// Marks a message that history and recovery leave out.
+    static let skipHeader = ":centrifugo-skip"
+
+    static func fields(of message: Message, offset: UInt64?) -> [CentrifugoField] {
+        let info = message.header(infoHeader).map {
+            CentrifugoInfo(json: $0).fields(user: message.publisher, client: message.source)
+        }
+        let tags: [(key: String, value: CentrifugoField.Value)] = message.headers.filter { !$0.isReserved }.map {
+            ($0.name, .text(String(decoding: $0.value, as: UTF8.self)))
+        }
+        return [
+            .field("data", 4, .data(CentrifugoData(bytes: message.payload, type: message.contentType))),
+            .field("info", 5, info.map { .message($0) }),
+            .field("offset", 6, message.header(skipHeader) == nil ? offset.map { .number($0) } : nil),
+            .field("tags", 7, tags.isEmpty ? nil : .map(tags)),
+        ]
+    }
+
+    /// The publications of a history or a recovery.
+    static func list(_ items: [Sequenced], matching filter: HeaderCondition? = nil) -> CentrifugoField.Value {
+        .list(
+            items.compactMap { item in
+                guard let message = item.record.message, message.header(skipHeader) == nil,
+                    filter?.matches(message) ?? true
+                else { return nil }
+                return fields(of: message, offset: item.number)
+            })
+    }
+}
+
+/// What the application has said about a connection, and about its subscription to a channel.
+struct CentrifugoInfo {
+    var connection: CentrifugoData?
+    var channel: CentrifugoData?
+
+    /// The stored form, which is also the member's presence state in other protocols.
+    var json: [UInt8] {
+        [Self.stored(connection, "conn_info", "b64conn_info"), Self.stored(channel, "chan_info", "b64chan_info")].json
+    }
+
+    /// The fields of a `ClientInfo`.
+    func fields(user: String, client: String) -> [CentrifugoField] {
+        [
+            .field("user", 1, .text(user)), .field("client", 2, .text(client)),
+            .field("conn_info", 3, connection.map { .data($0) }), .field("chan_info", 4, channel.map { .data($0) }),
+        ]
+    }
+
+    private static func stored(_ data: CentrifugoData?, _ name: StaticString, _ binary: StaticString) -> CentrifugoField
+    {
+        guard let data, data.type != .json else { return .field(name, data.map { .data($0) }) }
+        return .field(binary, .text(base64Encode(data.bytes)))
+    }
+}
+
+extension CentrifugoInfo {
+    /// Reads the stored form. Members from other protocols can have any state, so other input means no info.
+    init(json: [UInt8]) {
+        do {
+            let reader = try CentrifugoReader(json: json)
+            self.init(connection: try reader.data("conn_info"), channel: try reader.data("chan_info"))
+        } catch {
+            self.init()
+        }
+    }
+}

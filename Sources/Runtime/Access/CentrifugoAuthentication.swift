@@ -1,0 +1,50 @@
+import Broker
+import Dialects
+import JSON
+import Model
+
+/// Verifies the tokens of Centrifugo's clients.
+final class CentrifugoAuthentication: CentrifugoAuthority {
+    private let configuration: CentrifugoConfiguration
+    private let node: InUse<Authentication>
+
+    /// The role of clients on a node with a Centrifugo configuration. It decides which RPC methods they may call.
+    private static let role = "centrifugo"
+
+    init(_ configuration: CentrifugoConfiguration, node: InUse<Authentication>) {
+        self.configuration = configuration
+        self.node = node
+    }
+
+    var settings: CentrifugoSettings { configuration.settings }
+
+    func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]? {
+        let node = node.value
+        if settings.usesRoles, node.ignoresTokens {
+            // Where everybody is an admin, forged claims gain nothing. Believing them lets an application run unchanged.
+            let parts = token.utf8.split(separator: UInt8(ascii: "."), maxSplits: 3)
+            return node.anonymousRole == AccessPolicy.admin && parts.count == 3 ? base64URLDecode(parts[1]) : nil
+        }
+        let rules = isForSubscription ? configuration.subscriptionTokens : configuration.connectionTokens
+        let claims = try (rules.keys.isEmpty ? node.verifier : TokenVerifier(keys: rules.keys)).payload(of: token)
+        for case (let name, let expected?) in [("aud", rules.audience), ("iss", rules.issuer)] {
+            guard let claim = try? JSONView(parsing: claims)[name],
+                (claim.kind == .array ? claim.elements() : [claim]).contains(where: { $0.string == expected })
+            else { throw .authenticationFailed("the token's \"\(name)\" is not the configured one") }
+        }
+        return claims
+    }
+
+    func principal(user: String, claims: [UInt8]?, at now: WallTime) throws(Refusal) -> Principal {
+        if let flaw = UserName.flaw(in: user) { throw .authenticationFailed("the token's \"sub\" \(flaw)") }
+        let node = node.value
+        let commonRoles = node.anonymousRole.map { [$0] } ?? []
+        guard settings.usesRoles else {
+            var principal = Principal(user: user, roles: [Self.role] + commonRoles)
+            principal.delegatedRights = [.read, .write, .create]
+            return principal
+        }
+        guard let claims, !user.isEmpty, !node.ignoresTokens else { return Principal(user: user, roles: commonRoles) }
+        return try TokenClaims(claims).principal(at: now, defaultRole: node.verifier.defaultRole)
+    }
+}
