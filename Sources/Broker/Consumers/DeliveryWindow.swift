@@ -14,6 +14,8 @@ struct DeliveryWindow {
     private var queue = Deque<UInt16>()
     private var last = PendingDelivery.ID()
     private var bytes = 0
+    /// How many of the deliveries come from groups.
+    private(set) var assignedCount = 0
     /// The numbers of all deliveries up to this serial are replicated.
     private(set) var savedThrough: UInt64 = 0
     /// A lower bound on the deadlines of the deliveries in flight.
@@ -59,6 +61,7 @@ struct DeliveryWindow {
         deliveries[number] = delivery
         queue.append(number)
         bytes += delivery.size
+        if delivery.assignment != nil { assignedCount += 1 }
     }
 
     /// Marks ``next`` as in flight.
@@ -72,16 +75,20 @@ struct DeliveryWindow {
         guard let delivery = deliveries.removeValue(forKey: number) else { return nil }
         if delivery.deadline == nil, let index = queue.firstIndex(of: number) { queue.remove(at: index) }
         bytes -= delivery.size
+        if delivery.assignment != nil { assignedCount -= 1 }
         return delivery
     }
 
     mutating func setStage(_ stage: PendingDelivery.Stage, of number: UInt16) { deliveries[number]?.stage = stage }
 
     /// Puts a delivery that is in flight back into the queue, at its original place.
-    mutating func requeue(_ number: UInt16) {
+    ///
+    /// - Parameter wasDeclined: whether the last attempt did not reach a client.
+    mutating func requeue(_ number: UInt16, wasDeclined: Bool = false) {
         guard let delivery = deliveries[number], delivery.deadline != nil else { return }
         deliveries[number]!.deadline = nil
         deliveries[number]!.member = nil
+        if wasDeclined { deliveries[number]!.wasSent = delivery.isRepeat }
         queue.insert(number, at: queue.firstIndex { deliveries[$0]!.id.serial > delivery.id.serial } ?? queue.count)
     }
 
@@ -156,6 +163,8 @@ struct PendingDelivery {
     var stage = Stage.unconfirmed
     /// Whether the message may have been sent.
     var wasSent = false
+    /// Whether it may have been sent before the latest attempt.
+    fileprivate var isRepeat = false
     /// When the delivery times out; nil unless it is in flight.
     fileprivate(set) var deadline: MonotonicTime?
     /// In a group's window: the member that has the message.
@@ -180,6 +189,6 @@ struct PendingDelivery {
     fileprivate var size: Int { item?.record.payloadCount ?? 0 }
 
     fileprivate mutating func markSent(until deadline: MonotonicTime, to member: String?) {
-        (wasSent, self.deadline, self.member) = (true, deadline, member)
+        (isRepeat, wasSent, self.deadline, self.member) = (wasSent, true, deadline, member)
     }
 }

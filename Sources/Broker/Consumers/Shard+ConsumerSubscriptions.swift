@@ -192,6 +192,8 @@ extension Shard {
             consumer.steps.append(.save(.admitMembers))
         }
         consumer.stage = .open
+        // The record still says that some of these deliveries were never sent.
+        if consumer.window.hasQueued { consumer.saves.noteProgress(&turn) }
         if let client = consumer.client { run(.reply(.opened(opened), client.request), consumer, &turn) }
         serve(consumer, &turn)
     }

@@ -25,10 +25,13 @@ extension Shard {
         return announcedCount < settings.presences ? nil : .presenceLimit(settings.presences)
     }
 
+    /// How many unacknowledged messages a consumer takes from one group.
+    private func share(of consumer: Consumer) -> Int { min(consumer.window.size, settings.groupWindow) }
+
     private func member(_ id: ConsumerSubscription.ID, of consumer: Consumer) -> SharingMember? {
         guard let group = ConsumerKey(groupOf: id), let sessionIndex = session(of: consumer) else { return nil }
         return SharingMember(
-            group: group, address: consumer.address, window: min(consumer.window.size, settings.groupWindow),
+            group: group, address: consumer.address, window: share(of: consumer),
             ackTimeout: consumer.options.ackTimeout ?? ConsumerLimits.groupAckTimeout,
             principal: sessions[sessionIndex].principal)
     }
@@ -57,7 +60,7 @@ extension Shard {
             let sessionIndex = session(of: consumer), let subscription = consumer.subscriptions[group],
             consumer.window.acceptsEnqueued, consumeRefusal(sessionIndex, topic) == nil,
             // A member that has stopped acknowledging would collect a copy at each of the group's timeouts.
-            !isRedelivery || consumer.window.isOpen
+            consumer.window.assignedCount < share(of: consumer) * consumer.subscriptions.memberships.count
         else { return turn.send(.returned(assignment, isCompleted: false), to: assignment.dispatcher) }
         let guarantee = consumer.guarantee(of: message, for: [subscription])
         var delivery = PendingDelivery(Sequenced(sequence: 0, record: record), message, guarantee, for: [subscription])
@@ -146,7 +149,7 @@ extension Shard {
             dispatcher.window.remove(number)
             dispatcher.saves.noteProgress(&turn)
         } else if let member {
-            dispatcher.window.requeue(number)
+            dispatcher.window.requeue(number, wasDeclined: true)
             sharing[dispatcher.key]?.pause(member)
             retry(dispatcher, after: settings.groupPause, &turn)
         }
