@@ -88,6 +88,8 @@ struct Consumers {
     private var all: [ConsumerID: Consumer] = [:]
     private var ofConnections: [ConnectionID: Consumer] = [:]
     private var ofFilters = FilterTree<ArrivalList<ConsumerID>>()
+    /// The number of consumers of each filter. Unlike the tree, it can be listed without sorting.
+    private var countsOfFilters: [TopicFilter: UInt64] = [:]
     /// The number of filters that the consumers read.
     private(set) var filterCount = 0
 
@@ -111,21 +113,22 @@ struct Consumers {
     mutating func add(_ filter: TopicFilter, of id: ConsumerID) {
         ofFilters.edit(filter) { $0.append(id) }
         filterCount += 1
+        countsOfFilters[filter, default: 0] += 1
     }
 
     mutating func remove(_ filter: TopicFilter, of id: ConsumerID) {
         ofFilters.edit(filter) { $0.remove(id) }
         filterCount -= 1
+        countsOfFilters[filter] = countsOfFilters[filter].flatMap { $0 > 1 ? $0 - 1 : nil }
     }
 
     /// The number of subscriptions that match each topic. Wildcards are counted until `limit` names have been checked.
     func counts(among topics: Topics, limit: Int) -> [TopicName: UInt64] {
         var (counts, left): ([TopicName: UInt64], Int) = ([:], limit)
-        for filter in ofFilters.filters {
+        for (filter, count) in countsOfFilters where left > 0 || filter.exact != nil {
             let portion = topics.portion(matching: filter, after: nil, limit: left)
-            let count = UInt64(ofFilters[filter]?.count ?? 0)
             for name in portion.names { counts[name, default: 0] += count }
-            left -= portion.count
+            if filter.exact == nil { left -= 1 + portion.count }
         }
         return counts
     }
