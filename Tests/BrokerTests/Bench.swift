@@ -361,6 +361,9 @@ enum Words {
         case .requested(.finished(let name, let count)): return "finished \(name) \(count)"
         case .requested(.replyTaken): return "taken"
         case .acknowledged: return "acknowledged"
+        case .retained(let page): return "retained \(page.messages.map(\.message.topic))"
+        case .consumer(.opened(let consumer)): return consumer.isResumed ? "resumed" : "created"
+        case .consumer(let reply): return "consumer \(reply)"
         case .authenticated(let principal): return "authenticated \(principal.user)"
         case .rows(let chunk):
             return "rows \(chunk.number) of \(chunk.rows.count)" + (chunk.end.map { " \($0)" } ?? " …")
@@ -395,6 +398,11 @@ enum Words {
             return "\(event.what == .left ? "stops" : "types") \(event.key.place.topic) \(event.key.connection)"
         case .request(let request):
             return "request \(request.topic) \(String(decoding: request.payload, as: UTF8.self)) by \(request.user)"
+        case .consumer(.delivery(let delivery)):
+            let payload = String(decoding: delivery.item.record.message!.payload, as: UTF8.self)
+            return "#\(delivery.number) \(payload)" + (delivery.isRedelivery ? " again" : "")
+        case .consumer(.released(let number)): return "#\(number) released"
+        case .consumer(.takenOver): return "taken over"
         case .work(let work):
             return "work \(of(.event(work.item)).dropFirst(6)) of \(work.group)"
                 + (work.acknowledgementID == nil ? "" : " attempt \(work.attempt)")

@@ -35,13 +35,14 @@ struct CommandAccessTests {
         // `instruct` needs more: the role `admin`.
         case .figures, .census, .instruct: (14, .right(.monitor))
         case .followFigures: (15, .right(.monitor))
-        case .listTopics: (16, .filtered)
+        case .listTopics, .retained: (16, .filtered)
         case .unsubscribe: (17, .nothing)
         case .cancelQuery: (18, .nothing)
         case .authenticate, .assume: (19, .nothing)
         case .setPresence, .watchOccupancy: (20, .nothing)
         case .reply: (21, .nothing)
-        case .acknowledge: (22, .nothing)
+        // A consumer belongs to its user. Its subscriptions and its will are checked one by one.
+        case .acknowledge, .consumer: (22, .nothing)
         case .cluster: (23, .nothing)
         case .ping: (24, .nothing)
         case .close: (25, .nothing)

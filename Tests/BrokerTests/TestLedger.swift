@@ -14,6 +14,7 @@ final class TestLedger: Ledger {
     private(set) var expired: Set<UInt64> = []
     /// Why topics cannot be created; nil if they can.
     var creationTrouble: Refusal?
+    var memberCount = 1
     private var taken = 0
     private var heads: [TopicName: Cursor] = [:]
     private var places: [TopicName: [Partition: [UInt64: UInt64]]] = [:]

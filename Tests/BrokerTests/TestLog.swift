@@ -35,7 +35,7 @@ extension TestLedger {
         for item in records(of: read) where item.sequence > after {
             let message = item.record.message!
             let partition = item.record.partition(of: message)
-            guard message.offset > page.cursor[partition] else { continue }
+            guard message.offset > page.cursor[partition], read.partition ?? partition == partition else { continue }
             if page.messages.count == read.messageLimit {
                 page.more = true
                 page.reached = page.messages.last!.sequence

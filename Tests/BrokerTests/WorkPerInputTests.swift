@@ -16,7 +16,7 @@ struct WorkPerInputTests {
         case history, row, query, cancelQuery, authenticate, listPresence, setPresence, typing
         case request, reply, acknowledge, report, followFigures, trace, ping
         case instruct
-        case connect, disconnect, member, responder, groupMember, congested, replicated, time
+        case connect, disconnect, member, responder, groupMember, congested, replicated, time, consumer
     }
 
     /// Makes the compiler require an input for each command.
@@ -33,7 +33,7 @@ struct WorkPerInputTests {
         case .topicPermission: .topicPermission
         case .history, .numberedHistory: .history
         case .instruct: .instruct
-        case .row: .row
+        case .row, .retained: .row
         case .query: .query
         case .cancelQuery: .cancelQuery
         case .authenticate, .assume: .authenticate
@@ -43,6 +43,7 @@ struct WorkPerInputTests {
         case .request: .request
         case .reply: .reply
         case .acknowledge: .acknowledge
+        case .consumer: .consumer
         case .cluster, .figures, .census: .report
         case .followFigures: .followFigures
         case .trace: .trace
@@ -202,6 +203,9 @@ private final class Crowd {
             bench.send(.follow(room + "/#"), from: client)
             confirm()
             return count(.unsubscribe([filter(room + "/#")]))
+        case .consumer:
+            bench.send(.consumer(.open(.init(name: "c", resumes: false, expiry: .zero, window: 1))), from: client)
+            return count(.consumer(.subscribe([.init(.init(filter(room)), guarantee: .atLeastOnce)])))
         case .publish: return count(.say("hall"))
         case .publishFiltered: return count(.say("rooms/\(attempt)", "{\"n\":\(attempt)}"))
         case .createTopic: return count(.createTopic(Command.CreateTopic(name: topic("rooms/created\(attempt)"))))

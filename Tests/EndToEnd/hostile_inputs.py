@@ -63,6 +63,7 @@ NEEDED = {
     "set-topic-permission": ["topicName", "permission"], "set-presence": ["topicName", "state"],
     "request": ["topicName", "message", "timeout"], "publish": ["topicName", "message"],
     "new-message": ["topicName", "message"], "history": ["topicName", "since", "limit"],
+    "open-consumer": ["consumer"], "close-consumer": [], "confirm": ["delivery"],
 }  # fmt: skip
 
 
@@ -244,6 +245,9 @@ class Inputs:
         return {
             "topicName": self.topics, "topic": topic, "topics": self.topics, "name": topic, "filter": topic,
             "after": topic,
+            "consumer": lambda: self.one("a", "b", text), "reset": flag, "expiry": number, "window": number,
+            "delivery": lambda: self.one(1, 2, number), "guarantee": lambda: self.one("none", "exactly-once", text),
+            "will": lambda: {"topicName": topic(), "message": value(), "delay": number()},
             "since": self.since, "until": self.time, "limit": number, "message": value, "event": text, "key": text,
             "events": lambda: self.many(text, 1, 2, 100, 101), "messageId": text, "message_id": text, "ttl": number,
             "filters": lambda: {self.one("EventType", "n", text): value() for _ in range(self.chance.choice([1, 65]))},

@@ -44,6 +44,13 @@ struct FoldingTests {
         }
     }
 
+    @Test("can each be read from their own partition")
+    func onePartition() throws {
+        var log = try log([(.first, 20), (.second, 24)])
+        #expect(try log.follow(at: .at(0), only: Origin.first.partition).times == [Int64(20 * minute)])
+        #expect(try log.follow(at: .at(0), only: Origin.second.partition).times == [Int64(24 * minute)])
+    }
+
     @Test("count as separate messages if their times differ by more than the window")
     func apart() throws {
         for copies in [[(Origin.first, UInt64(20)), (.second, 26)], [(.second, 26), (.first, 20)]] {

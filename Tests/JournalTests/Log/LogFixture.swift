@@ -118,12 +118,12 @@ extension Log {
     /// Reads everything after a cursor, like a subscriber.
     mutating func follow(
         _ topic: TopicName = .news, generation: UInt32 = 1, cursor: Cursor = Cursor(), after: UInt64 = 0,
-        limit: Int = 10_000, at now: WallTime = .at(2_000), isForGroup: Bool = false
+        limit: Int = 10_000, at now: WallTime = .at(2_000), isForGroup: Bool = false, only partition: Partition? = nil
     ) throws -> TopicPage {
         let page = try read(
             TopicRead(
                 topic: topic, generation: generation, mode: .following(cursor: cursor, after: after, through: 0),
-                messageLimit: limit, byteLimit: 1 << 24, isForGroup: isForGroup),
+                messageLimit: limit, byteLimit: 1 << 24, isForGroup: isForGroup, partition: partition),
             at: now)
         return try page.found()
     }

@@ -1,0 +1,175 @@
+import Broker
+import Model
+import Testing
+
+@Suite("A durable consumer")
+struct ConsumerTests {
+    private let bench = Bench()
+
+    init() {
+        bench.run { [bench] in $0.startQueueGroups(at: bench.now, into: &$1) }
+        bench.create("a")
+    }
+
+    /// Lets the shard finish its work, and reports all its writes as replicated.
+    private func replicate() {
+        bench.settle()
+        bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
+        bench.settle()
+    }
+
+    private func open(_ index: UInt32, name: String = "c", window: Int = 10) -> ConnectionID {
+        let client = bench.open(index, Principal(user: "carol", roles: ["user"]))
+        _ = bench.lines(client)
+        let options = ConsumerOptions(name: name, resumes: true, expiry: .seconds(60), window: window)
+        bench.send(.consumer(.open(options)), from: client)
+        replicate()
+        return client
+    }
+
+    private func subscriber(_ guarantee: DeliveryGuarantee, to text: String = "a", window: Int = 10) -> ConnectionID {
+        let client = open(0, window: window)
+        bench.send(.consumer(.subscribe([.init(.init(filter(text)), guarantee: guarantee)])), from: client)
+        replicate()
+        _ = bench.lines(client)
+        return client
+    }
+
+    private func send(_ command: ConsumerCommand, from client: ConnectionID) {
+        bench.send(.consumer(command), from: client, wantsReply: false)
+        bench.settle()
+    }
+
+    private func publish(_ payloads: String...) {
+        for payload in payloads { bench.publish("a", payload) }
+        bench.deliver()
+        bench.settle()
+    }
+
+    @Test("replicates each step of an exactly-once delivery first, with one write for many messages")
+    func exactlyOnce() {
+        let client = subscriber(.exactlyOnce)
+        let before = bench.ledger.sequence
+        publish("7", "8", "9")
+        #expect(bench.lines(client).isEmpty && bench.ledger.sequence == before + 4)
+        replicate()
+        #expect(bench.lines(client) == ["#1 7", "#2 8", "#3 9"])
+        send(.confirmReceipt(2), from: client)
+        #expect(bench.lines(client).isEmpty)
+        replicate()
+        #expect(bench.lines(client) == ["#2 released"])
+        #expect(bench.lines(open(1)) == ["resumed", "#1 7 again", "#2 released", "#3 9 again"])
+        #expect(bench.lines(client) == ["taken over"])
+    }
+
+    @Test("saves again after a write was not replicated in time")
+    func retry() {
+        let client = subscriber(.exactlyOnce)
+        publish("7")
+        bench.wait(.seconds(5))
+        bench.wait(.seconds(1))
+        #expect(bench.lines(client).isEmpty)
+        replicate()
+        #expect(bench.lines(client) == ["#1 7"])
+    }
+
+    @Test("releases the number of an exactly-once message that is gone when it resumes")
+    func goneMessage() {
+        let client = subscriber(.exactlyOnce)
+        bench.ledger.expire(bench.ledger.sequence + 1)
+        publish("7")
+        replicate()
+        bench.close(client)
+        let successor = open(1)
+        replicate()
+        let lines = bench.lines(successor)
+        #expect(lines.count == 3 && lines[1].hasPrefix("gap") && lines[2] == "#1 released")
+    }
+
+    @Test("skips 0 and the numbers in flight when its numbers wrap around")
+    func wrapAround() {
+        let client = subscriber(.atLeastOnce)
+        publish("7")
+        let filler = ConsumerCommand.enqueue(bench.ledger.records.last!, .unacknowledged, tag: [1])
+        for _ in 2...UInt16.max { send(filler, from: client) }
+        publish("8")
+        #expect(bench.lines(client).suffix(2) == ["#65535 7", "#2 8"])
+    }
+
+    @Test("sends nothing to a congested connection, and catches up from the log")
+    func congestion() {
+        let client = subscriber(.unacknowledged)
+        bench.congest(client)
+        for number in 1...1_000 { publish("\(number)") }
+        #expect(bench.lines(client).isEmpty)
+        bench.drain(client)
+        #expect(bench.reads.count == 1)
+        publish("1001")
+        #expect(bench.lines(client) == (1...1_001).map { "#\($0) \($0)" })
+    }
+
+    enum Ending: CaseIterable { case permission, topic, subscription }
+
+    @Test("drops a waiting message when its reason ends", arguments: Ending.allCases)
+    func dropped(ending: Ending) {
+        let client = subscriber(.atLeastOnce, window: 1)
+        publish("7", "8")
+        switch ending {
+        case .permission: _ = bench.ledger.changeTopic(topic("a"), retention: nil, permission: .ownerOnly)
+        case .topic: _ = bench.ledger.destroyTopic(topic("a"))
+        case .subscription: send(.unsubscribe([.init(filter("a"))]), from: client)
+        }
+        bench.deliver()
+        send(.acknowledge(1), from: client)
+        #expect(bench.lines(client) == ["#1 7"])
+    }
+
+    @Test("keeps a subscription to many topics although the connection closes before the reply")
+    func earlyClose() {
+        for number in 0..<600 {
+            bench.create("many/\(number)")
+            bench.publish("many/\(number)", "0")
+        }
+        let client = open(0)
+        bench.send(.consumer(.subscribe([.init(.init(filter("many/#")), guarantee: .atLeastOnce)])), from: client)
+        bench.close(client)
+        bench.publish("many/99", "7")
+        #expect(bench.lines(open(1)) == ["resumed", "#1 7"])
+    }
+
+    @Test("leaves its row to another consumer after it has expired")
+    func rowReuse() {
+        for name in ["c", "d", "c"] {
+            let client = open(0, name: name)
+            #expect(bench.lines(client) == ["created"])
+            bench.close(client)
+            for _ in 0..<10 { bench.wait(.seconds(20)) }
+        }
+        #expect(Set(bench.ledger.records.compactMap { $0.record.message?.key }).count == 1)
+    }
+
+    @Test("opens without a majority only if it is not stored")
+    func minority() {
+        bench.ledger.memberCount = 3
+        let client = open(0)
+        bench.wait(.seconds(5))
+        #expect(bench.lines(client).first?.hasPrefix("refused INTERNAL_ERROR") == true)
+        bench.send(.consumer(.open(.init(name: "c", resumes: true, expiry: .zero, window: 1))), from: client)
+        #expect(bench.lines(client) == ["created"] && bench.shard.pendingCount(of: client) == 0)
+    }
+
+    @Test("is refused if its user has half of all consumers")
+    func limit() {
+        var settings = ShardSettings()
+        settings.consumers = 2
+        let bench = Bench(settings: settings)
+        bench.run { $0.startQueueGroups(at: bench.now, into: &$1) }
+        let refusals = ["ann", "ann", "bob", "eve"].enumerated().map { index, user in
+            let client = bench.open(UInt32(index), Principal(user: user, roles: ["user"]))
+            let options = ConsumerOptions(name: "\(index)", resumes: true, expiry: .seconds(1), window: 1)
+            bench.send(.consumer(.open(options)), from: client)
+            return bench.lines(client).contains { $0.hasPrefix("refused") }
+        }
+        #expect(refusals == [false, true, false, true])
+    }
+}
