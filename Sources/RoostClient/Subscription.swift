@@ -68,11 +68,11 @@ public final class Subscription: AsyncSequence, Sendable {
 
     /// Acknowledges a message from a queue group: you have processed it.
     ///
-    /// - Throws: ``RoostError/Code/disconnected`` if the connection ends before the response. Then the message may also
-    ///   go to another member.
+    /// - Throws: ``RoostError/Code/disconnected`` if the connection that delivered the message has ended. Then the
+    ///   message may also go to another member.
     public func acknowledge(_ event: Event) async throws {
         guard let id = event.acknowledgementID else { return }
-        _ = try await client.call("ack", ["ackId": .text(id)], isSentOnce: true)
+        try await client.driver.answer("ack", ["ackId": .text(id)], on: event.connection)
     }
 
     /// Sets the state that other members see: any JSON value of at most 1 KiB. The client resends the state after
@@ -157,11 +157,13 @@ public struct Responder: Sendable {
 public struct IncomingRequest: Sendable {
     private let frame: JSONValue
     private let address: JSONValue
+    private let connection: Int
     private let driver: Driver
 
-    init(frame: JSONValue, address: JSONValue, driver: Driver) {
+    init(frame: JSONValue, address: JSONValue, connection: Int, driver: Driver) {
         self.frame = frame
         self.address = address
+        self.connection = connection
         self.driver = driver
     }
 
@@ -192,13 +194,13 @@ public struct IncomingRequest: Sendable {
             while end.samePosition(in: reason.unicodeScalars) == nil { end = reason.utf8.index(before: end) }
         }
         let attributes: JSONValue = ["replyTo": address, "error": .text(String(reason[..<end]))]
-        _ = try await driver.request("reply", attributes, .init(isSentOnce: true)).value
+        try await driver.answer("reply", attributes, on: connection)
     }
 
     func send(_ part: JSONValue?, isLast: Bool) async throws {
         let done: JSONValue? = isLast ? nil : .some(false)
         let attributes = JSONValue.object([("replyTo", address), ("message", part), ("done", done)])
-        _ = try await driver.request("reply", attributes, .init(isSentOnce: true)).value
+        try await driver.answer("reply", attributes, on: connection)
     }
 }
 

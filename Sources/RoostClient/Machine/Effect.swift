@@ -30,8 +30,8 @@ package enum Effect: Sendable {
     case reply(CallID, JSONValue)
     /// Deliver something to a subscription.
     case tell(FollowerID, Delivery)
-    /// Call a responder with a request.
-    case respond(FollowerID, JSONView)
+    /// Call a responder with a request, and the number of the connection on which it arrived.
+    case respond(FollowerID, JSONView, connection: Int)
     /// Notify the client's observers.
     case notify(Notice)
 }

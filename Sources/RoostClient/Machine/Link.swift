@@ -8,6 +8,8 @@ struct Link {
     var now = Duration.zero
     /// Whether there is a session, so that requests can be sent.
     var isConnected = false
+    /// Increases whenever a connection ends.
+    var connectionNumber = 0
     var outbox = Outbox()
     var effects: [Effect] = []
     /// Subscriptions whose `subscribe` has not returned yet, with the call and its deadline.

@@ -13,6 +13,8 @@ package struct Machine {
         case useNodes([NodeURL])
         /// Enqueues a request.
         case request(CallID, method: String, attributes: JSONValue, RequestOptions)
+        /// Enqueues an ack or a reply. Its id is valid only on this connection, so it is never sent on another one.
+        case answer(CallID, method: String, attributes: JSONValue, connection: Int)
         case subscribe(CallID, FollowerID, topic: String, SubscriptionOptions)
         case unsubscribe(FollowerID)
         /// The reader is too slow. The subscription receives no messages until `proceed`.
@@ -157,6 +159,8 @@ package struct Machine {
         switch input {
         case .useNodes(let urls): use(urls)
         case .request(let call, let method, let attributes, let options): request(call, method, attributes, options)
+        case .answer(let call, let method, let attributes, let connection):
+            answer(call, method, attributes, on: connection)
         case .subscribe(let call, let id, let topic, let options): subscribe(call, id, topic, options)
         case .unsubscribe(let id): subscriptions.remove(id, nil, &link)
         case .pause(let id): subscriptions.pause(id, &link)
@@ -186,8 +190,16 @@ package struct Machine {
         turn = url.flatMap(urls.firstIndex) ?? 0
     }
 
+    private mutating func answer(_ call: CallID, _ method: String, _ attributes: JSONValue, on connection: Int) {
+        guard connection == link.connectionNumber else {
+            let error = refusal ?? RoostError(.disconnected, "The connection ended before the \(method).")
+            return link.perform(.settle(call, .failure(error)))
+        }
+        request(call, method, attributes, RequestOptions(), isAnswer: true)
+    }
+
     private mutating func request(
-        _ call: CallID, _ method: String, _ attributes: JSONValue, _ options: RequestOptions
+        _ call: CallID, _ method: String, _ attributes: JSONValue, _ options: RequestOptions, isAnswer: Bool = false
     ) {
         if let refusal { return link.perform(.settle(call, .failure(refusal))) }
         guard link.outbox.count < settings.outboxLimit else {
@@ -195,7 +207,8 @@ package struct Machine {
             return link.perform(.settle(call, .failure(error)))
         }
         link.outbox.add(
-            method, attributes, for: .call(call), until: link.now + (options.timeout ?? settings.timeout),
+            method, attributes, for: isAnswer ? .answer(call) : .call(call),
+            until: link.now + (options.timeout ?? settings.timeout),
             isSentOnce: options.isSentOnce, isSilent: options.isSilent)
     }
 
@@ -268,7 +281,7 @@ package struct Machine {
     }
 
     private mutating func receiveEvent(_ frame: JSONView) {
-        if let event = Event(frame) { return subscriptions.received(event, &link) }
+        if let event = Event(frame, connection: link.connectionNumber) { return subscriptions.received(event, &link) }
         guard let number = frame["id"]?.string.flatMap({ Int($0) }),
             case .call(let call)? = link.outbox.sent[number]?.origin
         else { return }
@@ -285,7 +298,7 @@ package struct Machine {
     /// Delivers a request's result to whoever made the request.
     private mutating func deliverResult(_ request: Request, _ outcome: Result<JSONView?, RoostError>) {
         switch request.origin {
-        case .call(let call): link.perform(.settle(call, outcome.map { $0.map(JSONValue.init) }))
+        case .call(let call), .answer(let call): link.perform(.settle(call, outcome.map { $0.map(JSONValue.init) }))
         case .feed(let feed): subscriptions.answered(feed, outcome, strikes: request.strikes, &link)
         case .members(let topic, let ticket): subscriptions.answeredMembers(of: topic, ticket: ticket, outcome, &link)
         case .discovery: discovered(outcome)
@@ -455,6 +468,7 @@ package struct Machine {
         isAuthenticating = false
         link.perform(.disconnect)
         link.isConnected = false
+        link.connectionNumber += 1
         enter(phase)
         subscriptions.disconnected()
         let isExpected = code == 1012 || reason.hasPrefix("AUTH_")

@@ -6,6 +6,8 @@ struct Request {
     /// Who made the request and receives its result.
     enum Origin {
         case call(CallID)
+        /// The caller's ack of a message, or reply to a request.
+        case answer(CallID)
         /// A request that changes or queries a subscription on the node.
         case feed(FeedRequest)
         /// A request for a topic's members.
@@ -27,8 +29,8 @@ struct Request {
     /// How many connections have ended while the request was in flight.
     var strikes = 0
 
-    /// Whether the client itself made the request. Such a request ends with the connection.
-    var isInternal: Bool { if case .call = origin { false } else { true } }
+    /// Whether the request is valid only on the current connection, even if it has not been sent yet.
+    var endsWithConnection: Bool { if case .call = origin { false } else { true } }
 }
 
 /// The queued and in-flight requests, in call order.
@@ -110,7 +112,7 @@ struct Outbox {
                 inFlight[index].strikes += 1
             }
         }
-        let isOver = { (request: Request) in request.strikes >= Self.guilty || request.isInternal }
+        let isOver = { (request: Request) in request.strikes >= Self.guilty || request.endsWithConnection }
         let over = inFlight.filter { isOver($0) || $0.isSentOnce } + queued.filter(isOver)
         let again = inFlight.filter { !isOver($0) && !$0.isSentOnce } + queued.filter { !isOver($0) }
         queued = CircularBuffer(again)

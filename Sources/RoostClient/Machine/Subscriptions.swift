@@ -209,7 +209,7 @@ struct Subscriptions {
     func receivedRequest(_ frame: JSONView, _ link: inout Link) {
         let feed = frame["topic"]?.string.flatMap { feeds[$0] }
         guard let responder = feed?.followers.first(where: { followers[$0]?.options.respond == true }) else { return }
-        link.perform(.respond(responder, frame))
+        link.perform(.respond(responder, frame, connection: link.connectionNumber))
     }
 
     /// Returns the followers that currently receive messages of a topic.

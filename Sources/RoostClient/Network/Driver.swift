@@ -87,6 +87,11 @@ actor Driver {
         call(onReply: onReply) { .request($0, method: method, attributes: attributes, options) }
     }
 
+    /// Sends an ack or a reply, unless its connection has ended.
+    nonisolated func answer(_ method: String, _ attributes: JSONValue, on connection: Int) async throws {
+        _ = try await call { .answer($0, method: method, attributes: attributes, connection: connection) }.value
+    }
+
     /// Drops a call whose task was cancelled.
     fileprivate func cancel(_ id: CallID) {
         guard let call = calls.removeValue(forKey: id) else { return }
@@ -186,7 +191,7 @@ actor Driver {
             }
         case .reply(let id, let frame): calls[id]?.onReply?(frame)
         case .tell(let id, let delivery): tell(id, delivery)
-        case .respond(let id, let frame): respond(id, frame)
+        case .respond(let id, let frame, let connection): respond(id, frame, on: connection)
         case .notify(let notice): for listener in listeners.values { listener(notice) }
         }
     }
@@ -212,9 +217,10 @@ actor Driver {
 
     private func report(_ error: RoostError) { for listener in listeners.values { listener(.error(error)) } }
 
-    private func respond(_ id: FollowerID, _ frame: JSONView) {
+    private func respond(_ id: FollowerID, _ frame: JSONView, on connection: Int) {
         guard let answer = readers[id]?.respond, let address = frame["replyTo"] else { return }
-        let request = IncomingRequest(frame: JSONValue(frame), address: JSONValue(address), driver: self)
+        let request = IncomingRequest(
+            frame: JSONValue(frame), address: JSONValue(address), connection: connection, driver: self)
         Task {
             do {
                 let last: JSONValue?

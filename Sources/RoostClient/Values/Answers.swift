@@ -38,7 +38,7 @@ public struct Page: Sendable {
     public let cursor: Cursor?
 
     init(_ data: JSONValue) {
-        messages = data["messages"]?.view.elements().compactMap(Event.init) ?? []
+        messages = data["messages"]?.view.elements().compactMap { Event($0) } ?? []
         hasMore = data["more"]?.bool ?? false
         cursor = data["cursor"].map { Cursor($0) }
     }

@@ -11,15 +11,18 @@ public struct Event: Sendable {
     public let offset: UInt64
     /// The whole message as the node sent it.
     public let json: JSONValue
+    /// The number of the connection on which the message arrived.
+    package let connection: Int
 
     /// Returns `nil` if a required field is missing.
-    package init?(_ frame: JSONView) {
+    package init?(_ frame: JSONView, connection: Int = 0) {
         guard let topic = frame["topic"]?.string, let partition = frame["partition"]?.string,
             let offset = frame["offset"]?.unsigned
         else { return nil }
         self.topic = topic
         self.partition = partition
         self.offset = offset
+        self.connection = connection
         json = JSONValue(frame)
     }
 
