@@ -59,9 +59,9 @@ struct MailboxTests {
     @Test("reports the position of the reader, not of waiting messages")
     func place() async throws {
         let mailbox = mailbox()
-        mailbox.put(.advanced(["t": ["p.1": 4]]))
+        _ = mailbox.put(.advanced(["t": ["p.1": 4]]))
         _ = mailbox.put(try event(5))
-        mailbox.put(.advanced(["t": ["p.1": 9]]))
+        _ = mailbox.put(.advanced(["t": ["p.1": 9]]))
         _ = mailbox.put(try event(10))
         #expect(mailbox.places == ["t": ["p.1": 4]])
         #expect(try await mailbox.next()?.offset == 5)
@@ -78,6 +78,22 @@ struct MailboxTests {
         #expect(try mailbox.put(event(Mailbox.messageLimit)))
         for _ in 0...Mailbox.messageLimit / 2 { _ = try await mailbox.next() }
         for await _ in proceeded {}
+    }
+
+    @Test("pauses the node when it is full of position changes, and continues when they are applied")
+    func movements() async throws {
+        try await confirmation { proceeded in
+            let mailbox = mailbox { proceeded() }
+            _ = mailbox.put(try event(1))
+            let limit = UInt64(Mailbox.messageLimit)
+            let pauses = (2...limit).filter { mailbox.put(.advanced(["t": ["p.1": $0]])) }
+            #expect(pauses == [limit])
+            _ = try await mailbox.next()
+            let reading = Task { try await mailbox.next() }
+            reading.cancel()
+            _ = try await reading.value
+            #expect(mailbox.places == ["t": ["p.1": limit]])
+        }
     }
 
     @Test("delivers waiting messages before an error, and drops them if the caller ends it")

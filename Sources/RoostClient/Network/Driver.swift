@@ -202,7 +202,7 @@ actor Driver {
         case .event(let event):
             if reader.mailbox?.put(event) == true, event.acknowledgementID == nil { step(.pause(id)) }
         case .gap(let gap): if reader.mailbox?.put(gap) == true { step(.pause(id)) }
-        case .moved(let movement): reader.mailbox?.put(movement)
+        case .moved(let movement): if reader.mailbox?.put(movement) == true { step(.pause(id)) }
         case .resumed(let isRecovered, let missed): reader.mailbox?.resumed(isRecovered: isRecovered, missed: missed)
         case .presence(let presence): reader.presence?.yield(presence)
         case .typing(let members): reader.typing?.yield(members)

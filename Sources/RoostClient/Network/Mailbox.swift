@@ -3,7 +3,7 @@ import Synchronization
 
 /// A subscription's queue of unread messages, and the reader's position.
 package final class Mailbox: Sendable {
-    /// The maximum number and total size in bytes of queued messages. Above either limit, delivery pauses until the
+    /// The maximum number and total size in bytes of queued items. Above either limit, delivery pauses until the
     /// queue is half empty.
     package static let messageLimit = 10_000
     static let byteLimit = 16 << 20
@@ -51,15 +51,14 @@ package final class Mailbox: Sendable {
     /// Appends a gap. Returns whether the node must pause.
     func put(_ gap: Gap) -> Bool { put(.gap(gap), size: 0) }
 
-    /// Appends a position change. It takes effect when all items before it are read.
-    package func put(_ movement: Movement) {
-        state.withLock { state in
-            if state.waiting.isEmpty {
-                state.places.apply(movement)
-            } else {
-                state.waiting.append(.moved(movement))
-            }
+    /// Appends a position change. It takes effect when all items before it are read. Returns whether the node must
+    /// pause.
+    package func put(_ movement: Movement) -> Bool {
+        let isApplied = state.withLock { state in
+            if state.waiting.isEmpty { state.places.apply(movement) }
+            return state.waiting.isEmpty
         }
+        return !isApplied && put(.moved(movement), size: 0)
     }
 
     private func put(_ item: Item, size: Int) -> Bool {
@@ -105,7 +104,7 @@ package final class Mailbox: Sendable {
     /// - Throws: the error with which the subscription ended.
     package func next() async throws(RoostError) -> Event? {
         while true {
-            let (found, mayProceed) = state.withLock { $0.next() }
+            let (found, mayProceed) = state.withLock { ($0.next(), $0.resumeIfHalfEmpty()) }
             if mayProceed { proceed() }
             switch found {
             case .event(let event): return event
@@ -145,29 +144,31 @@ extension Mailbox.State {
         return readers
     }
 
-    /// Removes and returns the next item, and whether the node may resume delivery.
-    fileprivate mutating func next() -> (Mailbox.Found, mayProceed: Bool) {
+    /// Returns whether the node was paused, and may now resume delivery.
+    fileprivate mutating func resumeIfHalfEmpty() -> Bool {
+        guard isPaused, !isFilled(by: 0.5) else { return false }
+        isPaused = false
+        return true
+    }
+
+    /// Removes and returns the next item.
+    fileprivate mutating func next() -> Mailbox.Found {
         while let item = waiting.popFirst() {
-            let found: Mailbox.Found
             switch item {
             case .moved(let movement):
                 places.apply(movement)
-                continue
             case .event(let event):
                 byteCount -= event.json.view.range.count
                 if event.group == nil { places[event.topic, default: [:]][event.partition] = event.offset }
-                found = .event(event)
+                return .event(event)
             case .gap(let gap):
                 if let last = gap.last { places.apply(.advanced([gap.topic: [gap.partition: last]])) }
-                found = .gap(gap)
+                return .gap(gap)
             }
-            let mayProceed = isPaused && !isFilled(by: 0.5)
-            if mayProceed { isPaused = false }
-            return (found, mayProceed)
         }
-        guard isEnded else { return (.nothing, false) }
+        guard isEnded else { return .nothing }
         defer { error = nil }
-        return (.end(error), false)
+        return .end(error)
     }
 }
 
