@@ -111,9 +111,13 @@ def sandbox(tmp_path, package):
     sandbox.end()
 
 
+def test_the_page_install_has_the_same_commands_as_the_readme():
+    assert commands(ROOT / "Sources/roost/Documentation.docc/Install.md")[:2] == commands(ROOT / "README.md")[1:3]
+
+
 @needs_containers
-def test_the_commands_of_the_page_install_work(sandbox, package):
-    install, read = commands(ROOT / "Sources/roost/Documentation.docc/Install.md")[:2]
+def test_the_commands_of_the_readme_start_three_nodes(sandbox, package):
+    install, read = commands(ROOT / "README.md")[1:3]
 
     def body():
         machine = Machine(sandbox, "node-1", package)
