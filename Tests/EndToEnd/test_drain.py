@@ -1,7 +1,6 @@
 """An operator drains a node: its clients move away, it remains a member, and the drain can be undone."""
 
 import subprocess
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -10,7 +9,7 @@ from websockets.exceptions import InvalidStatus
 from cluster import BINARY, LIMIT, Cluster, eventually
 from crowd import close_code, raw
 from events import Events
-from live import Gone, connect
+from live import Gone, Refused, connect
 from test_audit import recorded
 from tokens import auth_flags, token
 
@@ -59,7 +58,7 @@ def test_a_drained_node_moves_its_clients_and_remains_a_replica(two, connect_cli
         eventually(f"{action} is recorded", lambda: recorded(b, action=action, object=a.name, outcome="done"))
 
 
-def test_clients_that_have_not_moved_stay_after_an_undo(two, connect_client):
+def test_clients_that_have_not_moved_stay_after_an_undo(two, connect_client, topic):
     a = two[0]
     clients = [connect_client(a) for _ in range(40)]
 
@@ -74,9 +73,14 @@ def test_clients_that_have_not_moved_stay_after_an_undo(two, connect_client):
         return count
 
     for method in ("POST", "POST", "DELETE", "DELETE"):
-        assert a.call(method, f"{DRAIN}?seconds=5")[0] == 200
+        assert a.call(method, f"{DRAIN}?seconds=3")[0] == 200
     remaining = count_connected()
-    time.sleep(5)  # nothing may happen in the rest of the window
+    # A request that nobody answers times out after the window, by the same clock that would move the clients.
+    caller = connect_client(a)
+    caller.create(topic)
+    connect_client(a).subscribe(topic, respond=True)
+    with pytest.raises(Refused, match="TIMEOUT"):
+        caller.ask("request", topicName=topic, message=1, timeout=3_000)
     assert count_connected() == remaining > 0
 
 
