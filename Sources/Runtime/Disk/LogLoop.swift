@@ -159,9 +159,10 @@ struct LogLoop: ~Copyable {
         case .read(let read, let reply): reads.add(.topic(read, reply))
         case .survey(let read, let reply): surveys.append((read, reply))
         // Write the pending records first, so that the reply covers everything enqueued before the request.
-        case .statistics(let topic, let generation, let reply):
+        case .statistics(let topics, let reply):
             write(written)
-            reply(log.statistics(of: topic, generation: generation, at: clocks().wall))
+            let now = clocks().wall
+            reply(topics.map { log.statistics(of: $0.name, generation: $0.generation, at: now) })
         case .scan(let scan, let reply): reads.add(.journal(scan, reply))
         case .ring(let read, let reply):
             write(written)

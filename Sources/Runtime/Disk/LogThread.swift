@@ -158,11 +158,9 @@ package final class LogThread: Sendable {
         mailbox.put(.survey(read, reply))
     }
 
-    /// Returns how much of a topic is retained. `reply` is called on the log thread.
-    package func statistics(
-        of topic: TopicName, generation: UInt32, reply: @escaping @Sendable (TopicStatistics) -> Void
-    ) {
-        mailbox.put(.statistics(topic, generation, reply))
+    /// Returns how much of each topic is retained. `reply` is called on the log thread.
+    package func statistics(of topics: [TopicDefinition], reply: @escaping @Sendable ([TopicStatistics]) -> Void) {
+        mailbox.put(.statistics(topics, reply))
     }
 
     /// Reads the records of one origin. `reply` is called on the log thread.
@@ -210,7 +208,7 @@ enum LogCommand: Sendable {
     case skip(AbsentRun)
     case read(TopicRead, @Sendable (Result<TopicPage, StorageError>) -> Void)
     case survey(SurveyRead, @Sendable (SurveyPage?) -> Void)
-    case statistics(TopicName, UInt32, @Sendable (TopicStatistics) -> Void)
+    case statistics([TopicDefinition], @Sendable ([TopicStatistics]) -> Void)
     case scan(JournalRead, @Sendable (Result<JournalChunk, StorageError>) -> Void)
     case ring(RingRead, @Sendable (RingChunk) -> Void)
     case beginBackup(@Sendable (Result<BackupListing, StorageError>) -> Void)

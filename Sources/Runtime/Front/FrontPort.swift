@@ -105,6 +105,11 @@ package struct FrontPort: Sendable {
     /// Number of connections on this loop that are subscribed to a topic.
     package func subscriberCount(of topic: TopicName) async -> Int { await ask { $0.subscriberCount(of: topic) } ?? 0 }
 
+    /// Number of subscribed connections for each of these topics; empty if the loop has stopped.
+    func subscriberCounts(of topics: [TopicName]) async -> [Int] {
+        await ask { loop in topics.map { loop.subscriberCount(of: $0) } } ?? []
+    }
+
     /// Number of subscribed connections for each topic. Topics without subscribers are omitted.
     package func subscriberCounts() async -> [TopicName: UInt64] { await ask { $0.subscriberCounts } ?? [:] }
 

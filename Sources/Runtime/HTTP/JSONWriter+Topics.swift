@@ -12,7 +12,7 @@ extension JSONWriter {
     }
 
     /// Writes a topic's definition with its statistics on this node.
-    mutating func topic(_ description: TopicDescription) {
+    mutating func topic(_ description: TopicDescription, rate: Double? = nil) {
         beginObject()
         topicFields(description.definition)
         key("messages")
@@ -23,6 +23,10 @@ extension JSONWriter {
         unsigned(description.subscribers)
         key("heads")
         cursor(description.heads)
+        if let rate {
+            key("rate")
+            double((rate * 10).rounded() / 10)
+        }
         endObject()
     }
 

@@ -18,6 +18,7 @@ struct RESTEndpoint: Sendable {
     let logins: LoginService
     let gate: FrontGate
     let drain: OperatorDrain
+    let rankings = RankingSlots()
 
     /// Adds the routes under `/api/v1`.
     func addRoutes(to router: Router<RoostContext>) {
@@ -72,6 +73,9 @@ struct RESTEndpoint: Sendable {
         }
         router.get("/api/v1/subscribers") { request, context in
             await answer { try await countSubscribers(request, context) }
+        }
+        router.get("/api/v1/top-topics") { request, context in
+            await answerOrDrain { try await rankTopics(request, context) }
         }
         router.get("/api/v1/users") { request, context in await answer { try await listUsers(request, context) } }
         router.get("/api/v1/roles") { request, context in await answer { try await listRoles(request, context) } }
@@ -373,7 +377,7 @@ struct RESTEndpoint: Sendable {
         return principal.user
     }
 
-    private func perform(_ command: Command, _ request: Request, _ context: RoostContext) async throws -> Reply {
+    func perform(_ command: Command, _ request: Request, _ context: RoostContext) async throws -> Reply {
         try await perform(command, as: try principal(request).get(), context)
     }
 
@@ -435,7 +439,7 @@ struct RESTEndpoint: Sendable {
         let limit: Int
     }
 
-    private var unexpected: Refusal { .internal("the broker sent an unexpected reply") }
+    var unexpected: Refusal { .internal("the broker sent an unexpected reply") }
 }
 
 extension Request {

@@ -104,12 +104,14 @@ enum RequestReading {
 
     static func listTopics(query: (String) -> String?) throws(Refusal) -> Command {
         var list = Command.ListTopics()
-        if let filter = query("filter") {
-            do { list.filter = try TopicFilter(filter) } catch { throw .invalidMessage("\(error)") }
-        }
+        if let filter = query("filter") { list.filter = try topicFilter(filter) }
         if let limit = query("limit") { list.limit = try self.limit(limit, upTo: 10_000) }
         if let after = query("after") { list.after = try topicName(after) }
         return .listTopics(list)
+    }
+
+    static func topicFilter(_ text: String) throws(Refusal) -> TopicFilter {
+        do { return try TopicFilter(text) } catch { throw .invalidMessage("\(error)") }
     }
 
     /// Parses `since`: `beginning`, `last:N`, an ISO 8601 time, or a cursor as a JSON object or as compact text.
@@ -138,7 +140,7 @@ enum RequestReading {
         return Cursor(offsets)
     }
 
-    private static func limit(_ text: String, upTo maximum: Int) throws(Refusal) -> Int {
+    static func limit(_ text: String, upTo maximum: Int) throws(Refusal) -> Int {
         guard let limit = Int(text), (1...maximum).contains(limit) else {
             throw .invalidMessage("\"limit\" must be a number from 1 to \(maximum)")
         }

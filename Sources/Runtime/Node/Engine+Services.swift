@@ -21,24 +21,27 @@ extension Engine: NodeServices {
     }
 
     package func describe(
-        _ topic: TopicDefinition, reply: @escaping @Sendable (Result<TopicDescription, Refusal>) -> Void
+        _ topics: [TopicDefinition], reply: @escaping @Sendable (Result<[TopicDescription], Refusal>) -> Void
     ) {
-        log.statistics(of: topic.name, generation: topic.generation) { statistics in
+        log.statistics(of: topics) { statistics in
             Task {
-                var subscribers: UInt64 = 0
-                for port in self.loops.all { subscribers += UInt64(await port.subscriberCount(of: topic.name)) }
-                do {
-                    subscribers += try await self.control.inspect { plane, _ in
-                        plane.replication.remoteSubscribers(of: topic.name)
-                    }
-                } catch {
-                    return reply(.failure(.internal("the node is stopping")))
+                let names = topics.map(\.name)
+                let remote = try? await self.control.inspect { plane, _ in
+                    names.map { plane.replication.remoteSubscribers(of: $0) }
                 }
-                reply(
-                    .success(
-                        TopicDescription(
-                            definition: topic, statistics: statistics, subscribers: subscribers,
-                            heads: self.ledger.read { $0.heads(of: topic.name) })))
+                guard var subscribers = remote else { return reply(.failure(.internal("the node is stopping"))) }
+                for port in self.loops.all {
+                    for (index, count) in await port.subscriberCounts(of: names).enumerated() {
+                        subscribers[index] += UInt64(count)
+                    }
+                }
+                let heads = self.ledger.read { sequencer in names.map { sequencer.heads(of: $0) } }
+                let descriptions = topics.indices.map {
+                    TopicDescription(
+                        definition: topics[$0], statistics: statistics[$0], subscribers: subscribers[$0],
+                        heads: heads[$0])
+                }
+                reply(.success(descriptions))
             }
         }
     }

@@ -14,9 +14,9 @@ package protocol NodeServices: Sendable {
     /// Reads from the log.
     func read(_ read: TopicRead, reply: @escaping @Sendable (Result<TopicPage, Refusal>) -> Void)
 
-    /// Describes a topic. The subscriber count covers the whole cluster.
+    /// Describes topics, in the given order. The subscriber counts cover the whole cluster.
     func describe(
-        _ topic: TopicDefinition, reply: @escaping @Sendable (Result<TopicDescription, Refusal>) -> Void)
+        _ topics: [TopicDefinition], reply: @escaping @Sendable (Result<[TopicDescription], Refusal>) -> Void)
 
     /// Runs an SQL query. `deliver` receives the result in chunks; the last call has the end of the result or a
     /// refusal.
@@ -98,6 +98,18 @@ package protocol NodeServices: Sendable {
 
     /// Metrics of everything except the front.
     func metrics() async -> [Metric]
+}
+
+extension NodeServices {
+    /// Describes one topic.
+    func describe(_ topic: TopicDefinition, reply: @escaping @Sendable (Result<TopicDescription, Refusal>) -> Void) {
+        describe([topic]) { result in reply(result.map { $0[0] }) }
+    }
+
+    /// Describes topics, in the given order.
+    func describe(_ topics: [TopicDefinition]) async throws -> [TopicDescription] {
+        try await withCheckedThrowingContinuation { continuation in describe(topics) { continuation.resume(with: $0) } }
+    }
 }
 
 /// Controls a running query. Calls after the query has ended do nothing.

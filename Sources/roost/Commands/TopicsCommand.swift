@@ -5,7 +5,9 @@ import JSON
 struct TopicsCommand: AsyncParsableCommand {
     static let configuration = CommandConfiguration(
         commandName: "topics", abstract: "List, create, change and delete topics, and publish dead letters again.",
-        subcommands: [List.self, Create.self, Change.self, Delete.self, Retry.self, Purge.self, Subscribers.self],
+        subcommands: [
+            List.self, Create.self, Change.self, Delete.self, Retry.self, Purge.self, Subscribers.self, Top.self,
+        ],
         defaultSubcommand: List.self)
 
     /// `roost topics list`.
@@ -34,6 +36,31 @@ struct TopicsCommand: AsyncParsableCommand {
                 after = answer["more"]?.bool == true ? topics.last?["name"]?.string : nil
             } while after != nil
             if !client.json { for line in table(rows) { writeLine(line) } }
+        }
+    }
+
+    /// `roost topics top`.
+    struct Top: AsyncParsableCommand {
+        static let configuration = CommandConfiguration(abstract: "List the largest or busiest topics.")
+
+        @Option(help: ArgumentHelp("size, rate or subscribers. Measuring rates takes 2 seconds.", valueName: "order"))
+        var sort = "size"
+
+        @Option(help: ArgumentHelp("How many topics to list, up to 1000.", valueName: "number"))
+        var limit = 20
+
+        @Option(help: "Compare only topics that match this filter, such as chat/#.")
+        var filter: String?
+
+        @OptionGroup var client: ClientOptions
+
+        func run() async throws {
+            var path = "/api/v1/top-topics?sort=\(pathSegment(sort))&limit=\(limit)"
+            if let filter { path += "&system=true&filter=\(pathSegment(filter))" }
+            let answer = try await RESTClient(client).call(.GET, path)
+            if client.json { return writeLine(answer.bytes) }
+            let fields = ["name", "messages", "bytes", "subscribers"] + (sort == "rate" ? ["rate"] : [])
+            for line in table(of: answer["topics"]?.elements() ?? [], fields: fields) { writeLine(line) }
         }
     }
 

@@ -1,4 +1,5 @@
 import Glibc
+import JSON
 
 /// Makes `write` return an error if the reader has closed the pipe, instead of ending the process with a signal.
 func ignoreBrokenPipes() { signal(SIGPIPE, SIG_IGN) }
@@ -44,4 +45,15 @@ func table(_ rows: [[String]]) -> [String] {
         }
         return line
     }
+}
+
+/// Formats JSON objects as a table with one column for each field.
+func table(of objects: [JSONView], fields: [String]) -> [String] {
+    func cell(_ value: JSONView?) -> String {
+        guard let value, !value.isNull, value.string != "" else { return "-" }
+        // Clients choose these texts. Control characters would be commands to the terminal.
+        let text = value.string ?? String(decoding: value.bytes, as: UTF8.self)
+        return text.unicodeScalars.map { $0.properties.generalCategory == .control ? "?" : String($0) }.joined()
+    }
+    return table([fields.map { $0.uppercased() }] + objects.map { object in fields.map { cell(object[$0]) } })
 }

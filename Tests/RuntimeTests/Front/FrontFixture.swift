@@ -147,12 +147,12 @@ final class LoneNode: NodeServices {
         reply(.failure(.notSupported("no log here")))
     }
 
-    func describe(_ topic: TopicDefinition, reply: @escaping @Sendable (Result<TopicDescription, Refusal>) -> Void) {
+    func describe(_ topics: [TopicDefinition], reply: @escaping @Sendable (Result<[TopicDescription], Refusal>) -> Void)
+    {
+        let empty = TopicStatistics(messages: 0, bytes: 0)
         reply(
             .success(
-                TopicDescription(
-                    definition: topic, statistics: TopicStatistics(messages: 0, bytes: 0), subscribers: 0,
-                    heads: Cursor())))
+                topics.map { TopicDescription(definition: $0, statistics: empty, subscribers: 0, heads: Cursor()) }))
     }
 
     func schedules() -> [Schedule] { [] }

@@ -1,7 +1,12 @@
 /** Lists and searches topics in pages, even if there are a hundred thousand. */
+import { numberOf } from "./json.js";
 
 /** The page size of the first request, and the maximum for the following ones. */
 const [FIRST_LIMIT, LARGEST_LIMIT] = [200, 3_000];
+/** How many of the largest or busiest topics are listed. */
+const RANKED = 1_000;
+
+const isFilter = (text) => /[+#]/.test(text);
 
 /**
  * Searches topics by name, and requests only as many from the node as are needed.
@@ -32,7 +37,7 @@ export class Search {
 
   async *#find(node, { text, withSystem, signal }) {
     const isWanted = ({ name }) => withSystem || text.startsWith("$") || !name.startsWith("$");
-    if (/[+#]/.test(text)) {
+    if (isFilter(text)) {
       for await (const topic of this.#list(node, { filter: text }, signal)) yield topic;
       return;
     }
@@ -64,5 +69,27 @@ export class Search {
       after = topics.at(-1).name;
       limit = Math.min(limit * 5, LARGEST_LIMIT);
     }
+  }
+}
+
+/** Like `Search`, but the node compares all matching topics and returns the largest or busiest ones. */
+export class Ranking {
+  found = [];
+  /** The number of topics that were compared. */
+  seen = 0;
+  isDone = false;
+  #ask;
+
+  constructor(node, { text, withSystem, sort, signal }) {
+    const query = `sort=${sort}&limit=${RANKED}&system=${withSystem || text.startsWith("$")}`
+      + `&${isFilter(text) ? "filter" : "contains"}=${encodeURIComponent(text)}`;
+    this.#ask = () => node.ask("GET", `/api/v1/top-topics?${query}`, undefined, signal);
+  }
+
+  async reach() {
+    if (this.isDone) return;
+    const { topics, total } = await this.#ask();
+    this.found = topics.map((topic) => ({ ...topic, rate: topic.rate && numberOf(topic.rate) }));
+    [this.seen, this.isDone] = [total, true];
   }
 }

@@ -1,26 +1,19 @@
 /** Lists, searches and creates topics. `topic.js` shows one of them. */
-import { Search } from "./catalogue.js";
+import { Ranking, Search } from "./catalogue.js";
 import {
   button, element, field, fill, form, hint, notify, openForm, refill, row, select, table, wide, wordsOf,
 } from "./elements.js";
-import { brief, bytes, count, duration } from "./format.js";
+import { brief, bytes, count, counted, duration } from "./format.js";
 import { topic } from "./topic.js";
 
 const PAGE = 50;
 /** How often the statistics of the visible topics are refreshed, in milliseconds. */
 const REFRESH_MS = 5_000;
-/** The maximum number of topics that can be sorted by their statistics, and the number per request. */
-const [SORTED, BATCH] = [1_000, 250];
 const COLUMNS = [
   "Topic", ["Kind", "brief"], ["Messages", "number"], ["Messages/s", "number"], ["Size", "number"],
   ["Subscribers", "number"], ["Retention", "brief"], "Owner",
 ];
-const ORDERS = new Map([
-  ["", { title: "Name" }],
-  ["size", { title: "Size", measure: ({ bytes: size }) => size }],
-  ["rate", { title: "Messages a second", measure: ({ rate }) => rate }],
-  ["subscribers", { title: "Subscribers", measure: ({ subscribers }) => subscribers }],
-]);
+const ORDERS = [["", "Name"], ["size", "Size"], ["rate", "Rate"], ["subscribers", "Subscribers"]];
 const KINDS = [["stream", "Stream: keeps all messages"], ["table", "Table: keeps the newest version of each row"]];
 
 export function topics(root, context) {
@@ -31,12 +24,13 @@ export function topics(root, context) {
     placeholder: "Name, or orders/#",
   });
   const withSystem = element("input", { type: "checkbox", name: "system" });
-  const sorted = select([...ORDERS].map(([key, { title }]) => [key, title]), { name: "sort" }, query.get("sort") ?? "");
+  const sorted = select(ORDERS, { name: "sort" }, query.get("sort") ?? "");
+  const again = element("button", { class: "quiet" }, "Sort again");
   const list = element("div", { class: "stack" });
   fill(root,
     row(wide(element("h2", {}, "Topics")), button("Create a topic", () => createTopic(context))),
     form({ class: "row", role: "search" }, () => search(),
-      wide(field("Find", searched)), field("Sorted by", sorted),
+      wide(field("Find", searched)), field("Sorted by", sorted), again,
       element("label", { class: "check" }, withSystem, " System topics")),
     list);
 
@@ -49,8 +43,9 @@ export function topics(root, context) {
     const text = searched.value.trim();
     const place = new URLSearchParams({ ...(text && { search: text }), ...(sorted.value && { sort: sorted.value }) });
     history.replaceState(null, "", place.size ? `#/topics?${place}` : "#/topics");
-    const found = new Search(context.node, { text, withSystem: withSystem.checked, signal: ending.signal });
-    showPages(list, found, ORDERS.get(sorted.value)?.measure, context, ending.signal);
+    const options = { text, withSystem: withSystem.checked, sort: sorted.value, signal: ending.signal };
+    again.hidden = !sorted.value;
+    showPages(list, new (sorted.value ? Ranking : Search)(context.node, options), context, ending.signal);
   }
   searched.addEventListener("input", () => {
     clearTimeout(timer);
@@ -83,12 +78,9 @@ class Descriptions {
   }
 
   async refresh(topics) {
-    for (let first = 0; first < topics.length; first += BATCH) {
-      const asked = topics.slice(first, first + BATCH);
-      const questions = asked.map(({ name }) => ({ method: "get-topic", attributes: { topicName: name } }));
-      const answers = await this.#node.batch(questions).catch(() => []);
-      for (const { ok, data } of answers) if (ok) this.#update(data);
-    }
+    const questions = topics.map(({ name }) => ({ method: "get-topic", attributes: { topicName: name } }));
+    const answers = await this.#node.batch(questions).catch(() => []);
+    for (const { ok, data } of answers) if (ok) this.#update(data);
   }
 
   #update(data) {
@@ -96,13 +88,14 @@ class Descriptions {
     const head = Object.values(data.heads ?? {}).reduce((sum, each) => sum + Number(each), 0);
     const before = this.#known.get(data.name);
     const rate = before && Math.max(0, head - before.head) / ((now - before.at) / 1_000);
-    this.#known.set(data.name, { at: now, head, data: { ...data, rate } });
+    this.#known.set(data.name, { at: now, head, data: before ? { ...data, rate } : data });
   }
 }
 
-/** Shows the results of a search in pages, with statistics; sorted by `measure`, largest first, if it is given. */
-function showPages(list, search, measure, { node, figures }, signal) {
-  let [first, isDescribed] = [0, false];
+/** Shows the results of a search or a ranking in pages, with statistics. */
+function showPages(list, search, { node, figures }, signal) {
+  const isRanking = search instanceof Ranking;
+  let first = 0;
   const descriptions = new Descriptions(node);
   const note = hint();
   const rows = element("div");
@@ -113,20 +106,18 @@ function showPages(list, search, measure, { node, figures }, signal) {
   };
   const back = button("Previous", () => turn(-PAGE), { class: "quiet" });
   const next = button("Next", () => turn(PAGE), { class: "quiet" });
-  fill(list, hint("Searching…"));
+  fill(list, hint(isRanking ? "Comparing the topics…" : "Searching…"));
 
   async function show() {
     const progress = setInterval(() => {
       fill(place, `Searching… ${count(search.seen)} of ${count(figures.own?.topics)} topics`);
       // A search of all names can take seconds. Meanwhile, show what it has found.
-      if (signal.aborted || measure) return;
+      if (signal.aborted || isRanking) return;
       if (!rows.isConnected) fill(list, rows, place);
       if (page().length) draw();
     }, 300);
     try {
-      await search.reach(measure ? SORTED + 1 : first + PAGE + 1);
-      if (measure && !isDescribed) await descriptions.refresh(search.found.slice(0, SORTED));
-      isDescribed = true;
+      await search.reach(first + PAGE + 1);
     } catch (error) {
       if (!signal.aborted) fill(list, hint(wordsOf(error)));
       return;
@@ -137,11 +128,11 @@ function showPages(list, search, measure, { node, figures }, signal) {
     const shown = page();
     if (!shown.length) return fill(list, hint("No topic that you can read matches."));
     back.disabled = !first;
-    const all = measure ? Math.min(search.found.length, SORTED) : search.found.length;
+    const all = search.found.length;
     next.disabled = all <= first + PAGE;
-    const total = search.isDone || measure ? ` of ${count(all)}` : "";
-    fill(note, measure && search.found.length > SORTED
-      && `Only the first ${count(SORTED)} topics by name are sorted. Narrow the search to sort others.`);
+    const total = search.isDone ? ` of ${count(all)}` : "";
+    fill(note, isRanking
+      && `Compared ${counted(search.seen, "topic")}. The figures are live, but the order stays until you sort again.`);
     fill(place, `${count(first + 1)} to ${count(first + shown.length)}${total}`);
     if (!back.isConnected) fill(list, note, rows, row(back, place, next));
     fill(rows); // drop the selection and focus of the previous page, which `refill` would keep
@@ -151,9 +142,7 @@ function showPages(list, search, measure, { node, figures }, signal) {
 
   /** The topics on the current page. */
   function page() {
-    const largest = (topic) => measure(descriptions.of(topic)) ?? 0;
-    const found = measure ? search.found.slice(0, SORTED).sort((a, b) => largest(b) - largest(a)) : search.found;
-    return found.slice(first, first + PAGE);
+    return search.found.slice(first, first + PAGE);
   }
 
   function draw() {
@@ -163,7 +152,7 @@ function showPages(list, search, measure, { node, figures }, signal) {
   async function refresh() {
     clearTimeout(refresh.timer);
     const shown = first;
-    await descriptions.refresh(measure ? search.found.slice(0, SORTED) : page());
+    await descriptions.refresh(page());
     if (signal.aborted || first !== shown) return;
     draw();
     refresh.timer = setTimeout(() => !signal.aborted && refresh(), REFRESH_MS);
