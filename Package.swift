@@ -104,7 +104,7 @@ let package = Package(
                 .embedInCode("HTTP/Pages/console/history.js"), .embedInCode("HTTP/Pages/console/json.js"),
                 .embedInCode("HTTP/Pages/console/live.js"), .embedInCode("HTTP/Pages/console/messages.js"),
                 .embedInCode("HTTP/Pages/console/node.js"), .embedInCode("HTTP/Pages/console/overview.js"),
-                .embedInCode("HTTP/Pages/console/places.js"), .embedInCode("HTTP/Pages/console/problems.js"),
+                .embedInCode("HTTP/Pages/console/problems.js"),
                 .embedInCode("HTTP/Pages/console/publish.js"), .embedInCode("HTTP/Pages/console/result.js"),
                 .embedInCode("HTTP/Pages/console/rows.js"), .embedInCode("HTTP/Pages/console/schedules.js"),
                 .embedInCode("HTTP/Pages/console/settings.js"), .embedInCode("HTTP/Pages/console/sql.js"),

@@ -452,7 +452,8 @@ def test_queue_groups_show_waiting_messages_and_dead_letters(console, node, conn
         client.publish("console/jobs", {"page": page}, ack="stored")
     console.go("groups")
     console.see("printers")
-    eventually("5 messages wait", lambda: ["printers", "console/jobs", "5", "–"] in console.cells())
+    eventually("5 messages wait", lambda: ["console/jobs", "0", "5", "–"] in [row[1:] for row in console.cells()])
+    console.see("printers has no member: start a worker")
     console.see("There are none.")
 
 

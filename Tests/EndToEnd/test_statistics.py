@@ -6,6 +6,7 @@ import pytest
 
 from cluster import Cluster, eventually
 from test_drain import roost
+from test_groups import Worker
 from tokens import auth_flags, token
 
 TOP = "/api/v1/top-topics"
@@ -72,7 +73,40 @@ def test_the_ranking_refuses_wrong_and_too_many_requests(pair):
     assert pair[0].call("GET", TOP)[0] == 200
 
 
-@pytest.mark.parametrize("path", [TOP])
+def test_every_node_reports_the_members_and_the_backlog_of_groups(pair, connect_client):
+    def expect(*groups):
+        def listed(node):
+            found = node.get("/api/v1/groups?topic=jobs")["data"]["groups"]
+            return tuple((each["group"], each["members"], each["waiting"]) for each in found)
+
+        eventually(f"both nodes list {groups}", lambda: [listed(node) for node in pair] == [groups] * 2)
+
+    worker, logger = clients = [connect_client(node, node.token) for node in pair]
+    worker.create("jobs")
+    worker.publish("jobs", "before the groups")
+    pair.await_equal_vectors()
+    printer = Worker(worker, "jobs", "printers", acknowledging=False, ack=True, ackTimeout=600_000)
+    logger.subscribe("jobs", group="loggers")
+    for number in range(6):
+        clients[number % 2].publish("jobs", number)
+    eventually("all jobs are delivered", lambda: len(printer.got) == 6)
+    for event in printer.got:
+        if event["data"] in (0, 5):  # the first of one partition, and the last of the other
+            worker.ask("ack", ackId=event["ackId"])
+    expect(("printers", 1, 4), ("loggers", 1, None))
+    assert printed(pair[1], "groups") == [
+        ["jobs", "printers", "true", "1", "4", "root"],
+        ["jobs", "loggers", "false", "1", "-", "-"],
+    ]
+    assert printed(pair[1], "groups", "other") == []
+    for client in clients:
+        client.close()
+    expect(("printers", 0, 4))
+    pair[0].call("DELETE", "/api/v1/topics/jobs")
+    expect()
+
+
+@pytest.mark.parametrize("path", [TOP, "/api/v1/groups"])
 def test_statistics_need_the_right_to_monitor(pair, path):
     tokens = ("wrong", token("ann", roles=["user"]), WATCHER)
     assert [pair[0].call("GET", path, token=each)[0] for each in tokens] == [401, 403, 200]

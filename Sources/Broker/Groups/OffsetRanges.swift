@@ -20,6 +20,16 @@ package struct OffsetRanges: Equatable {
     /// The partitions that have ranges, sorted.
     var partitions: [Partition] { sets.keys.sorted() }
 
+    /// How many of a partition's offsets are not greater than `last`.
+    func offsetCount(of partition: Partition, through last: UInt64) -> UInt64 {
+        let end = last.addingWithSaturation(1)
+        var count: UInt64 = 0
+        for range in (sets[partition] ?? RangeSet()).ranges where range.lowerBound < end {
+            count += min(range.upperBound, end) - range.lowerBound
+        }
+        return count
+    }
+
     package func contains(_ offset: UInt64, of partition: Partition) -> Bool {
         sets[partition]?.contains(offset) ?? false
     }

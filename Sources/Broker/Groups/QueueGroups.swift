@@ -54,6 +54,23 @@ package struct QueueGroups {
     /// The number of known groups with acknowledgements.
     package var knownCount: Int { records.count }
 
+    /// Describes at most `limit` of this loop's groups, of one topic or of all.
+    func summaries(of topic: TopicName?, limit: Int, _ topics: Topics, at time: WallTime) -> [GroupSummary] {
+        let keys =
+            if let topic {
+                Array((keysOfTopics[topic] ?? ArrivalList()).prefix(limit))
+            } else {
+                Array(dispatchers.keys.prefix(limit))
+            }
+        return keys.compactMap { key in
+            let count = members[key]?.count ?? 0
+            guard let state = topics[key.topic], !records.isExpired(key, hasMembers: count > 0, at: time, topics) else {
+                return nil
+            }
+            return GroupSummary(key, members: count, record: records[key], topic: state)
+        }
+    }
+
     /// Starts to read the progress of groups from `$groups`.
     package mutating func loadProgress(_ topics: inout Topics, _ turn: inout Turn) {
         wake(at: shares.scheduleFirstAssignment(at: turn.now.monotonic), &turn)

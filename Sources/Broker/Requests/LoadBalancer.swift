@@ -26,6 +26,8 @@ struct LoadBalancer<Member: Assignee> {
 
     var isEmpty: Bool { members.isEmpty }
 
+    var count: Int { members.count }
+
     subscript(session: String) -> Member? { members[session] }
 
     /// Adds a member. It replaces an earlier member with the same session.

@@ -134,6 +134,10 @@ package final class FrontLoop {
 
     var occupiedTopics: [TopicName: Int] { shard.occupiedTopics }
 
+    func groups(of topic: TopicName?, limit: Int) -> [GroupSummary] {
+        shard.groupSummaries(of: topic, limit: limit, at: settings.clock().wall)
+    }
+
     // MARK: Input of the shard
 
     /// Opens a session. `principal` is nil if the client has not authenticated yet.

@@ -116,6 +116,11 @@ package struct FrontPort: Sendable {
     /// Number of counted subscriptions of each occupied topic, on all nodes. See ``OccupancyOptions/counted``.
     func occupiedTopics() async -> [TopicName: Int] { await ask { $0.occupiedTopics } ?? [:] }
 
+    /// Describes at most `limit` of the loop's queue groups, of one topic or of all.
+    func groups(of topic: TopicName?, limit: Int) async -> [GroupSummary] {
+        await ask { $0.groups(of: topic, limit: limit) } ?? []
+    }
+
     /// Lists the loop's client connections starting at an index.
     func connections(from first: UInt32, _ search: ConnectionSearch) async -> ConnectionPage {
         await ask { $0.connections(from: first, search) } ?? ConnectionPage()

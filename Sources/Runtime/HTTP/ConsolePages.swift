@@ -26,7 +26,6 @@ enum ConsolePages {
         ("messages.js", PackageResources.messages_js),
         ("node.js", PackageResources.node_js),
         ("overview.js", PackageResources.overview_js),
-        ("places.js", PackageResources.places_js),
         ("problems.js", PackageResources.problems_js),
         ("publish.js", PackageResources.publish_js),
         ("result.js", PackageResources.result_js),

@@ -77,6 +77,7 @@ struct RESTEndpoint: Sendable {
         router.get("/api/v1/top-topics") { request, context in
             await answerOrDrain { try await rankTopics(request, context) }
         }
+        router.get("/api/v1/groups") { request, context in await answer { try await listGroups(request, context) } }
         router.get("/api/v1/users") { request, context in await answer { try await listUsers(request, context) } }
         router.get("/api/v1/roles") { request, context in await answer { try await listRoles(request, context) } }
         addClusterRoutes(to: router)
