@@ -1,4 +1,5 @@
-# /etc/roost/roost.yaml on 10.0.0.1, one of three nodes behind a proxy on 10.0.0.10. Change the addresses on each node.
+# /etc/roost/roost.yaml on 10.0.0.1, one of three nodes behind a proxy on 10.0.0.10. Change the name and the addresses.
+node-name: node-1
 data: /var/lib/roost
 listen: 10.0.0.1:6336
 gossip: 10.0.0.1:7336

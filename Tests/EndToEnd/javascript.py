@@ -174,6 +174,9 @@ class Browser:
         self._ask("Page.navigate", url=url)
         self.until("document.readyState === 'complete'")
 
+    def accept_any_certificate(self):
+        self._ask("Security.setIgnoreCertificateErrors", ignore=True)
+
     def open_folder(self, folder):
         """Opens the index.html of a folder. A web server serves the folder until the browser is closed."""
         serve = functools.partial(_Quiet, directory=folder)

@@ -18,7 +18,9 @@ import pytest
 
 from certificates import Authority
 from cluster import BINARY, LIMIT, ROOT, Cluster, Node, eventually, free_port
+from javascript import needs_chromium
 from live import Live, Refused
+from test_console import Console
 from test_disk_trouble import SOURCE, Disk
 from test_rolling_restart import OLD, Load, await_caught_up
 from tokens import PASSWORD, SECRET, token
@@ -51,12 +53,12 @@ class Configured(Node):
         text = adapted("haproxy/roost.yaml", {
             "10.0.0.10": "127.0.0.1", "/var/lib/roost": str(self.data), "/etc/roost": str(folder),
             "join: [10.0.0.2:7336, 10.0.0.3:7336]": f"join: [{others}]",
-            "10.0.0.1:": f"{NETWORK}{number}:",
+            "10.0.0.1:": f"{NETWORK}{number}:", "node-1": self.name,
         })  # fmt: skip
         self.file = folder / f"{self.name}.yaml"
         self.file.write_text(text)
         self.front = f"{NETWORK}{number}:6336"
-        self.environment = {"ROOST_NODE_NAME": self.name}
+        self.environment = {}
 
     def command(self):
         return [str(BINARY), "serve", "--config", str(self.file)]
@@ -90,7 +92,8 @@ class Proxy:
     def __init__(self, folder):
         self.folder = folder
         self.plain, self.port = free_port(), free_port()
-        self.url = f"wss://127.0.0.1:{self.port}"
+        self.front = f"127.0.0.1:{self.port}"
+        self.url = f"wss://{self.front}"
         self.authority = Authority(folder, "authority")
         self.certificate, self.key = self.authority.issue("proxy")
         self.processes = []
@@ -187,7 +190,7 @@ class Nginx(Proxy):
         (self.folder / "roost.conf").write_text(adapted("nginx/roost.conf", {
             "listen 80;": f"listen 127.0.0.1:{self.plain};", "listen 443 ": f"listen 127.0.0.1:{self.port} ",
             "/etc/nginx/roost/tls.crt": str(self.certificate), "/etc/nginx/roost/tls.key": str(self.key),
-            "/etc/nginx/roost/nodes.conf": str(self.nodes),
+            "/etc/nginx/roost/nodes.conf": str(self.nodes), "10.0.0.": NETWORK,
         }))  # fmt: skip
         # The parts of Debian's nginx.conf that include this file, with the folders of this test.
         kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
@@ -276,6 +279,32 @@ def test_users_can_do_only_what_their_roles_allow(proxy, nodes):
         with pytest.raises(Refused) as refused:
             reader.publish(topic, {"n": 2})
         assert refused.value.code == "PERMISSION_DENIED"
+
+
+@needs_chromium
+def test_the_console_reaches_every_node_through_the_proxy(proxy, nodes, connect_client, browser):
+    clients = [connect_client(node, token(f"at-{node.name}", roles=["reader"])) for node in nodes]
+    browser.accept_any_certificate()
+    console = Console(browser, proxy, nodes[0].token, scheme="https")
+    eventually("every node shows its free disk space", lambda: [row[4][-2:] for row in console.cells()] == ["iB"] * 3)
+    assert "load balancer" not in browser.text()
+    for node, client in zip(nodes, clients):
+        client.ask("list-topic")
+        console.go(f"connections?user=at-{node.name}")
+        console.await_rows(1, f"at-{node.name}")
+        assert console.cells()[0][1] == node.name
+        console.press("Disconnect")
+        console.see("The client can reconnect")
+        console.press("Disconnect")
+        assert client.expect_close() == 1008
+    console.go("cluster")
+    console.press("Download a backup")
+    console.see("Downloaded")
+    assert nodes[1].call("POST", "/api/v1/cluster/drain")[0] == 200
+    eventually("the proxy notices the drain", lambda: not proxy.uses(nodes[1]))
+    console.press("Undrain")
+    eventually("the proxy uses the node again", lambda: proxy.uses(nodes[1]))
+    assert browser.trouble == []
 
 
 def test_wrong_passwords_slow_down_only_the_client_that_sends_them(proxy):

@@ -13,6 +13,7 @@ from cluster import BINARY, Cluster, eventually
 from javascript import needs_chromium
 from live import Gone, Refused
 from test_disk_trouble import library, troubled  # noqa: F401 (fixtures)
+from test_event_streams import balance, needs_haproxy  # noqa: F401 (fixture)
 from tokens import PASSWORD, auth_flags, token
 from wire import Wire
 
@@ -33,9 +34,9 @@ KEEP_BLOB = """(() => {
 class Console:
     """The console as a user sees it: by its labels and buttons."""
 
-    def __init__(self, browser, node, token=None):
+    def __init__(self, browser, node, token=None, scheme="http"):
         self.browser = browser
-        browser.open(f"http://{node.front}/console" + (f"?token={token}" if token else ""))
+        browser.open(f"{scheme}://{node.front}/console" + (f"?token={token}" if token else ""))
 
     def see(self, text):
         """Waits until the text is visible."""
@@ -137,6 +138,22 @@ def test_connections_of_all_nodes_are_listed_and_closed(three, connect_client, b
             clients[2].event()
     # After a disconnect with the keyboard, the next button has the focus.
     browser.until("document.activeElement.ariaLabel?.startsWith('Disconnect ')")
+
+
+@needs_haproxy
+def test_a_balancer_that_ignores_node_names_does_not_mix_up_nodes(three, balance, connect_client, browser):
+    for node in three.nodes:
+        connect_client(node).subscribe(f"balanced/{node.name}/#")
+    console = Console(browser, balance(three.nodes))
+    console.see("A load balancer sends the requests of this page to different nodes.")
+    console.go("connections")
+
+    def listed():
+        return sorted((row[1], row[5]) for row in console.cells() if row[5].startswith("balanced/"))
+
+    eventually("all clients are listed", lambda: len(listed()) == 3)
+    assert all(topic == f"balanced/{name}/#" for name, topic in listed())
+    assert browser.trouble == []
 
 
 def test_all_connections_of_a_user_are_closed(guarded, connect_client, browser):

@@ -103,11 +103,11 @@ def test_wrong_requests_are_refused_and_change_nothing(tmp_path):
         for method, action in (("POST", "drain-node"), ("DELETE", "undrain-node")):
             assert node.call(method, f"{DRAIN}?force=true", token="wrong")[0] == 401
             assert node.call(method, f"{DRAIN}?force=true", token=token("eve", roles=["watcher", "user"]))[0] == 403
-            assert node.call(method, f"{DRAIN}?force=true&node=other")[0] == 400
+            assert node.call(method, f"{DRAIN}?force=true&node=other")[0] == 421
             eventually("it is recorded", lambda: recorded(node, action=action, user="eve", outcome="PERMISSION_DENIED"))
         for query in ("seconds=-1", "seconds=3601", "seconds=soon", "force=yes"):
             assert node.call("POST", f"{DRAIN}?{query}")[0] == 400
-        assert node.call("POST", "/api/v1/cluster/leave?node=other")[0] == 400
+        assert node.call("POST", "/api/v1/cluster/leave?node=other")[0] == 421
         assert node.call("GET", DRAIN)[0] == 405
         assert node.call("POST", DRAIN)[0] == 409, "no other node can take the clients"
         assert node.get("/readyz") == "ready\n"

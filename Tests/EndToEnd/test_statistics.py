@@ -106,7 +106,19 @@ def test_every_node_reports_the_members_and_the_backlog_of_groups(pair, connect_
     expect()
 
 
-@pytest.mark.parametrize("path", [TOP, "/api/v1/groups"])
+def test_a_request_for_another_node_disconnects_nobody(pair, connect_client):
+    a, b = pair.nodes
+    client = connect_client(a, token("carl", roles=["user"]))
+    (connection,) = a.get("/api/v1/connections?user=carl")["data"]["connections"]
+    status, answer = a.call("DELETE", f"/api/v1/connections/{connection['id']}?node={b.name}")
+    assert (status, answer["error"]["code"]) == (421, "WRONG_NODE")
+    roost(a, "disconnect", connection["id"], "--node", b.name, "--token", a.token)
+    client.ask("list-topic", limit=1)
+    roost(a, "disconnect", connection["id"], "--node", a.name, "--token", a.token)
+    assert client.expect_close() == 1008
+
+
+@pytest.mark.parametrize("path", [TOP, "/api/v1/groups", "/api/v1/status"])
 def test_statistics_need_the_right_to_monitor(pair, path):
     tokens = ("wrong", token("ann", roles=["user"]), WATCHER)
     assert [pair[0].call("GET", path, token=each)[0] for each in tokens] == [401, 403, 200]

@@ -2,8 +2,8 @@ import Broker
 import JSON
 
 /// Writes the status of a node and its cluster into an open object.
-enum LiveStatus {
-    static func write(_ report: StatusReport, to writer: inout JSONWriter) {
+package enum LiveStatus {
+    package static func write(_ report: StatusReport, to writer: inout JSONWriter) {
         let figures = report.figures
         writer.key("node")
         writer.string(figures.node)

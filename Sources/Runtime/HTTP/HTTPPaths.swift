@@ -11,7 +11,7 @@ enum HTTPPaths {
         case "/graphql": "GET, POST"
         case "/api/v1/topics", "/api/v1/schedules": "GET, POST"
         case "/api/v1/backups": "POST"
-        case "/api/v1/cluster", "/api/v1/figures", "/api/v1/trace", "/events": "GET"
+        case "/api/v1/cluster", "/api/v1/figures", "/api/v1/status", "/api/v1/trace", "/events": "GET"
         case "/api/v1/users", "/api/v1/roles", "/api/v1/subscribers", "/api/v1/top-topics", "/api/v1/groups": "GET"
         case "/api/v1/cluster/drain": "POST, DELETE"
         case "/api/v1/connections": "GET, DELETE"

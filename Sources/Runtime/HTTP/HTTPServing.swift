@@ -53,7 +53,7 @@ struct HTTPServing: Sendable {
         var context = context
         context.address = settings.clientAddress(
             context.channel.remoteAddress, forwardedFor: request.headers[values: .xForwardedFor])
-        if let refusal = refusalIfOverLimit(request, context) { return refusal }
+        if let refusal = refusalIfOverLimit(request, context) ?? refusalIfMisdirected(request) { return refusal }
         do {
             // RFC 9110 §9.3.2: HEAD is GET without the body.
             var head = request.head
@@ -75,6 +75,17 @@ struct HTTPServing: Sendable {
             logger.error("request failed", metadata: ["error": "\(error)"])
             return .refusal(.internal("the request failed"))
         }
+    }
+
+    /// The 421 response if the parameter `node` names another node (RFC 9110     /// The 429 response15.5.20). A load balancer may send a
+    /// request to any node.
+    private func refusalIfMisdirected(_ request: Request) -> Response? {
+        let own = rest.services.identity
+        guard request.uri.path.hasPrefix("/api/v1/"), let node = request.query("node"), node != own.name,
+            node != own.id.description
+        else { return nil }
+        let message = "the request is for another node, but reached \(own.name): use that node's own address"
+        return .json(.misdirectedRequest, errorEnvelope(code: "WRONG_NODE", message: message))
     }
 
     /// The 429 response if the connection is over its rate limit, in the format of the requested endpoint.

@@ -21,7 +21,7 @@ struct OperationsEndpoint: Sendable {
             return .content(.serviceUnavailable, Array("\(reason)\n".utf8), type: "text/plain; charset=utf-8")
         }
         router.get("/metrics") { _, _ in
-            let metrics = await frontMetrics() + services.metrics()
+            let metrics = await allMetrics()
             return Response.content(
                 .ok, Array(metrics.exposition.utf8), type: "text/plain; version=0.0.4; charset=utf-8")
         }
@@ -29,6 +29,8 @@ struct OperationsEndpoint: Sendable {
             router.get(path) { _, _ in Response.json(.ok, PackageResources.openapi_json) }
         }
     }
+
+    func allMetrics() async -> [Metric] { await frontMetrics() + services.metrics() }
 
     /// The metrics of the front, summed over its event loops.
     private func frontMetrics() async -> [Metric] {

@@ -12,7 +12,6 @@ extension RESTEndpoint {
         let detail = "within \(window.components.seconds) s\(isForced ? ", forced" : "")"
         try await recording(AuditedAction(.drainNode, on: services.identity.name, detail), request, context) {
             _ = try await operatorName(request, context)
-            try requireThisNode(request)
             let nodes = await services.clusterStatus().alternativeAddresses
             guard isForced || !nodes.isEmpty else {
                 throw Refusal.memberNeeded("no other member is alive to take the clients: use force to drain anyway")
@@ -25,7 +24,6 @@ extension RESTEndpoint {
     func undrainNode(_ request: Request, _ context: RoostContext) async throws -> Response {
         try await recording(AuditedAction(.undrainNode, on: services.identity.name), request, context) {
             _ = try await operatorName(request, context)
-            try requireThisNode(request)
             drain.cancel()
         }
         return drainState(window: nil)

@@ -24,6 +24,27 @@ extension RESTEndpoint {
         }
     }
 
+    /// `GET /api/v1/status`: this node's load, health and metrics. Unlike `/metrics`, it needs a token, so a proxy can
+    /// let it pass.
+    func nodeStatus(_ request: Request, _ context: RoostContext) async throws -> Response {
+        try await requireMonitoring(request, context)
+        let report: StatusReport = try await withCheckedThrowingContinuation { continuation in
+            services.report { continuation.resume(with: $0) }
+        }
+        let metrics = await OperationsEndpoint(fronts: Array(fronts.values), services: services, drain: drain)
+            .allMetrics()
+        let trouble = await services.unreadiness()
+        return .success { writer in
+            writer.beginObject()
+            LiveStatus.write(report, to: &writer)
+            writer.key("trouble")
+            writer.string(trouble ?? "")
+            writer.key("metrics")
+            writer.string(metrics.exposition)
+            writer.endObject()
+        }
+    }
+
     /// `GET /api/v1/figures`: the activity of this node in the last hour.
     func recentFigures(_ request: Request, _ context: RoostContext) async throws -> Response {
         try await requireMonitoring(request, context)

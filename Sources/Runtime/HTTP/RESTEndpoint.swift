@@ -68,6 +68,7 @@ struct RESTEndpoint: Sendable {
             await answerOrDrain { try await disconnect(request, context) }
         }
         router.get("/api/v1/trace") { request, context in await answerOrDrain { try await trace(request, context) } }
+        router.get("/api/v1/status") { request, context in await answer { try await nodeStatus(request, context) } }
         router.get("/api/v1/figures") { request, context in
             await answer { try await recentFigures(request, context) }
         }
@@ -301,7 +302,6 @@ struct RESTEndpoint: Sendable {
         let name = services.identity.name
         do {
             let operatorName = try await operatorName(request, context)
-            try requireThisNode(request)
             // Recorded first, because this node writes no records after it has left.
             record(AuditedAction(.leaveCluster, on: name, "began to hand over"), request, context)
             let left = try await services.leave(user: operatorName).get()
@@ -351,13 +351,6 @@ struct RESTEndpoint: Sendable {
             return
         }
         services.record(AuditEntry(action, by: principal.user, from: context.address))
-    }
-
-    /// Throws a refusal if the parameter `node` names another node. A load balancer may send a request to any node.
-    func requireThisNode(_ request: Request) throws(Refusal) {
-        let own = services.identity
-        guard let node = request.query("node"), node != own.name, node != own.id.description else { return }
-        throw .invalidMessage("the request is for another node, but reached \(own.name): use that node's own address")
     }
 
     /// Throws a refusal if the requesting user may not monitor the node.

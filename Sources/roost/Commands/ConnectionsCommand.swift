@@ -86,6 +86,9 @@ struct DisconnectCommand: AsyncParsableCommand {
     @Argument(help: "The id of a connection to the node at --url, from roost connections.")
     var connection: String?
 
+    @Option(help: "The node that has the connection. Give it if --url is a load balancer.")
+    var node: String?
+
     @Option(help: "Disconnect all clients of this user, on every node.")
     var user: String?
 
@@ -95,12 +98,14 @@ struct DisconnectCommand: AsyncParsableCommand {
         guard (connection == nil) != (user == nil) else {
             throw ValidationError("Give the id of a connection, or --user.")
         }
+        if node != nil, user != nil { throw ValidationError("Give --node only with the id of a connection.") }
     }
 
     func run() async throws {
         if let user { return try await disconnect(user) }
         let connection = connection ?? ""
-        let ended = try await RESTClient(client).call(.DELETE, "/api/v1/connections/\(pathSegment(connection))")
+        let query = node.map { "?node=\(pathSegment($0))" } ?? ""
+        let ended = try await RESTClient(client).call(.DELETE, "/api/v1/connections/\(pathSegment(connection))\(query)")
         writeLine(client.json ? Array(ended.bytes) : Array("disconnected \(connection)".utf8))
     }
 

@@ -6,9 +6,10 @@ const BLOCK = 512;
 
 /**
  * Downloads a backup and saves it as a file. Returns its size in bytes. `onProgress` gets the bytes read and the total.
+ * `pin` adds the node's name to a path, so that all requests reach the same node.
  */
-export async function backUp(node, onProgress) {
-  const manifest = await node.ask("POST", "/api/v1/backups");
+export async function backUp(node, pin, onProgress) {
+  const manifest = await node.ask("POST", pin("/api/v1/backups"));
   const path = `/api/v1/backups/${encodeURIComponent(manifest.id)}`;
   // A tar header has 100 bytes for folder and file name.
   const name = manifest.name.replace(/[^\w.-]/g, "_").slice(0, 30);
@@ -22,7 +23,7 @@ export async function backUp(node, onProgress) {
       for (let place = 0; place < size; place += PART) {
         const count = Math.min(PART, size - place);
         const part = `${encodeURIComponent(file)}?offset=${place}&count=${count}`;
-        const answer = await node.fetch(`${path}/${part}`);
+        const answer = await node.fetch(pin(`${path}/${part}`));
         const bytes = await answer.blob(); // browsers keep large blobs on disk
         if (!answer.ok || bytes.size !== count) throw new Error(`${file} could not be read completely.`);
         parts.push(bytes);
@@ -31,7 +32,7 @@ export async function backUp(node, onProgress) {
       parts.push(padding(size));
     }
   } finally {
-    await node.ask("DELETE", path);
+    await node.ask("DELETE", pin(path));
   }
   // Written last: a backup without this file is incomplete.
   const text = new TextEncoder().encode(JSON.stringify(manifest));

@@ -11,7 +11,9 @@ export function cluster(root, { node, figures, signal }) {
   const members = element("div");
   const progress = element("span", { role: "status", class: "hint" });
   const download = async () => {
-    const size = await backUp(node, (done, all) => fill(progress, `${bytes(done)} of ${bytes(all)}`));
+    const own = figures.members.find(({ isOwn }) => isOwn);
+    const pin = (path) => figures.pathFor(own, path);
+    const size = await backUp(node, pin, (done, all) => fill(progress, `${bytes(done)} of ${bytes(all)}`));
     fill(progress, `Downloaded ${bytes(size)}.`);
     if (signal.aborted) notify(`The backup is complete: ${bytes(size)}.`); // the user has opened another section
   };
@@ -48,17 +50,16 @@ async function drain(figures, member) {
   const text = [
     isLast ? "No other node accepts clients, so its clients cannot reconnect." : "Its clients move to other nodes.",
     "It accepts no new clients, and /readyz fails, until you undrain or restart it.",
-    "Load balancers stop using it. To undrain it, you must reach it at its own address.",
+    "Load balancers stop sending clients to it.",
   ];
   const action = isLast ? "Drain it anyway" : "Drain the node";
   if (!(await confirm({ title: `Drain ${member.name}?`, text, action }))) return;
-  const query = new URLSearchParams({ node: member.id, force: isLast });
-  const { seconds } = await figures.askMember(member, "POST", `/api/v1/cluster/drain?${query}`);
+  const { seconds } = await figures.askMember(member, "POST", `/api/v1/cluster/drain?force=${isLast}`);
   notify(`${member.name} is drained. Its clients move within ${seconds} s.`);
 }
 
 async function undrain(figures, member) {
-  await figures.askMember(member, "DELETE", `/api/v1/cluster/drain?${new URLSearchParams({ node: member.id })}`);
+  await figures.askMember(member, "DELETE", "/api/v1/cluster/drain");
   notify(`${member.name} accepts clients again.`);
 }
 
@@ -88,6 +89,6 @@ async function leave(node, figures) {
   ];
   if (!(await confirm({ title: `Take ${name} out of the cluster?`, text, action: "Leave the cluster" }))) return;
   notify(`${name} is handing over its data…`);
-  const { members } = await node.ask("POST", `/api/v1/cluster/leave?${new URLSearchParams({ node: id })}`);
+  const { members } = await node.ask("POST", figures.pathFor({ id, name }, "/api/v1/cluster/leave"));
   notify(`${name} has left the cluster. ${members} members remain.`);
 }

@@ -52,10 +52,10 @@ async function connect(token) {
   figures = new Figures(node);
   node.addEventListener("state", showStatus);
   figures.addEventListener("tick", showStatus);
+  node.addEventListener("expiring", () => askLogin("Your login ends in half a minute. The page keeps what it shows."));
   await figures.start();
   keep(token);
   node.addEventListener("unauthorized", ({ detail }) => askLogin(reasonOf(detail)));
-  node.addEventListener("expiring", () => askLogin("Your login ends in half a minute. The page keeps what it shows."));
   showSection();
   showStatus();
 }

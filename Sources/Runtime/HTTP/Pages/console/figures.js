@@ -1,12 +1,10 @@
 /**
  * The figures of all nodes, refreshed once a second.
  *
- * A node reports only its own figures, so the page asks every living member directly, if the browser can reach it.
+ * A node reports only its own figures, so the page asks every living member.
  */
-import { Roost } from "/roost.js";
 import { Hour } from "./hour.js";
 import { numberOf } from "./json.js";
-import { consoleAddress } from "./node.js";
 
 /** The maximum number of other members to ask for figures. */
 const REPORTERS_LIMIT = 32;
@@ -14,6 +12,7 @@ const REPORTERS_LIMIT = 32;
 const TIMEOUT_MS = 10_000;
 /** How often the details of the members are refreshed and the metrics are saved for comparison, in seconds. */
 const PERIOD = 10;
+const STATUS = "/api/v1/status";
 
 /** Errors for which a retry is pointless. `CLOSED` means that the page has logged in again. */
 const REFUSALS = /^(AUTH_.*|PERMISSION_DENIED|CLOSED)$/;
@@ -22,20 +21,22 @@ export class Figures extends EventTarget {
   /** The members as the node sees them, with `figures` and `delivered` (messages a second) where known. */
   members = [];
   own = null;
-  /** The node's metrics from `/metrics`: series name with labels → value. */
+  /** The node's metrics: series name with labels → value. */
   metrics = new Map();
   /** Why the node accepts no messages; empty if it does. */
   trouble = "";
   /** Since when the node has not answered; undefined if it does. Meanwhile all other figures are outdated. */
   silentSince = undefined;
-  /** Whether requests to the address of this page have reached different nodes. */
+  /** Whether requests to the address of this page have reached another node than the one that they named. */
   isBalanced = false;
   #hour = new Hour();
   #node;
-  #reporters = new Map(); // member id → its client and its last figures
+  #reporters = new Map(); // member id → its last figures
   #details = new Map(); // member id → its details from REST
   #askedForHour = new Set(); // the ids of members that were asked for the last hour
-  #id = ""; // the id of this node
+  #direct = new Set(); // the ids of members that have answered at their own addresses
+  #id = ""; // the id of the node at the other end of the WebSocket
+  #restID = ""; // the id of the node that has listed the members over REST
   #last = null; // the log's sequence number a second ago
   #ticks = 0;
   #earlier = []; // the metrics of the last minute, one copy every ten seconds
@@ -117,19 +118,24 @@ export class Figures extends EventTarget {
   async #tick() {
     const [own] = await Promise.all([
       this.#node.call("metrics", {}, { once: true, timeout: TIMEOUT_MS }),
-      this.#readMetrics(),
       this.#ticks % PERIOD === 0 && this.#readMembers(),
     ]);
-    if (this.#ticks++ % PERIOD === 0) this.#earlier = [...this.#earlier, this.metrics].slice(-60 / PERIOD - 1);
-    this.own = own;
+    // Behind a load balancer, the WebSocket and REST may reach different nodes.
+    const namesakes = own.cluster.members.filter((member) => member.name === own.node && isRunning(member));
+    const id = namesakes.length === 1 ? namesakes[0].id : this.#restID;
+    if (id !== this.#id) [this.#id, this.#last, this.#earlier, this.metrics] = [id, null, [], new Map()];
+    const members = own.cluster.members.map((member) =>
+      ({ ...this.#details.get(member.id), ...member, isOwn: member.id === id }));
+    const hasMetrics = await this.#readMetrics(namesakes.length === 1 ? own.node : id);
+    if (this.#ticks++ % PERIOD === 0 && hasMetrics) {
+      this.#earlier = [...this.#earlier, this.metrics].slice(-60 / PERIOD - 1);
+    }
+    [this.own, this.members] = [own, members];
     this.#update(own);
+    if (hasMetrics) this.#addSample();
   }
 
   #update(own) {
-    const now = performance.now();
-    this.members = own.cluster.members.map((member) => {
-      return { ...this.#details.get(member.id), ...member, isOwn: member.id === this.#id };
-    });
     for (const member of this.members) {
       if (member.isOwn || isRunning(member)) this.#readHour(member);
       const reporter = member.isOwn ? this.#reporter(member.id) : this.#reporterOf(member);
@@ -143,11 +149,11 @@ export class Figures extends EventTarget {
       });
     }
     const ids = new Set(this.members.filter(isRunning).map((each) => each.id));
-    for (const [id, { client }] of this.#reporters) {
-      if (ids.has(id)) continue;
-      client?.close();
-      this.#reporters.delete(id);
-    }
+    for (const id of this.#reporters.keys()) if (!ids.has(id)) this.#reporters.delete(id);
+  }
+
+  #addSample() {
+    const now = performance.now();
     const sequence = this.metrics.get("roost_sequence");
     const published = this.#last ? (sequence - this.#last.sequence) / ((now - this.#last.now) / 1_000) : undefined;
     this.#last = { now, sequence };
@@ -174,12 +180,34 @@ export class Figures extends EventTarget {
       ({ at: place(each.time), published: numberOf(each.published), delivered: numberOf(each.delivered) })));
   }
 
-  /** Sends a REST request to one member. Throws if the browser cannot reach it. */
+  /** Adds the parameter `node` to a path. Load balancers can route by it, and all other nodes refuse the request. */
+  pathFor({ id, name }, path) {
+    const isAmbiguous = this.members.some((each) => each.name === name && each.id !== id && isRunning(each));
+    return withNode(path, isAmbiguous ? id : name);
+  }
+
+  /**
+   * Sends a REST request to one member: to the address of this page, which may be a load balancer, and then to the
+   * member's own address. Throws if the browser cannot reach the member.
+   */
   async askMember(member, method, path, signal) {
-    if (member.isOwn) return this.#node.ask(method, path, undefined, signal);
-    const address = addressFor(member);
-    if (!address) throw new Error("Its address is unknown.");
-    return this.#node.askAt(address, method, path, signal);
+    const [address, target] = [addressFor(member), this.pathFor(member, path)];
+    if (!this.#direct.has(member.id)) {
+      try {
+        return await (member.isOwn
+          ? this.#node.ask(method, target, undefined, signal) : this.#node.askAt("", method, target, signal));
+      } catch (error) {
+        if (error.code !== "WRONG_NODE" || !address) throw error;
+      }
+    }
+    try {
+      const answer = await this.#node.askAt(address, method, target, signal);
+      this.#direct.add(member.id);
+      return answer;
+    } catch (error) {
+      this.#direct.delete(member.id);
+      throw error;
+    }
   }
 
   /** Sends the same request to all living members. Returns each member with its `answer` or `error`. */
@@ -191,7 +219,7 @@ export class Figures extends EventTarget {
         return { member, answer: await this.askMember(member, method, path, timeout) };
       } catch (error) {
         // An error of this node is the user's problem. Other members are just reported as missing.
-        if (member.isOwn || signal?.aborted) throw error;
+        if ((member.isOwn && !this.isBalanced) || signal?.aborted) throw error;
         return { member, error };
       }
     }));
@@ -204,27 +232,19 @@ export class Figures extends EventTarget {
 
   /** Requests the figures of another member. They arrive in time for the next update. */
   #reporterOf(member) {
-    const address = addressFor(member);
-    if (!isRunning(member) || !address) return undefined;
+    if (!isRunning(member)) return undefined;
     if (!this.#reporters.has(member.id) && this.#reporters.size > REPORTERS_LIMIT) return undefined;
     const reporter = this.#reporter(member.id);
-    reporter.client ??= this.#connect(consoleAddress(address));
-    if (!reporter.isAsking) this.#askFor(reporter, address);
+    if (!reporter.isAsking) this.#askFor(reporter, member);
     return reporter;
   }
 
-  #connect(address) {
-    const client = new Roost({ nodes: address, token: () => this.#node.token, discover: false });
-    client.on("error", () => {}); // each call reports its own error
-    return client;
-  }
-
-  async #askFor(reporter, address) {
+  async #askFor(reporter, member) {
     reporter.isAsking = true;
     try {
-      this.#updateReporter(reporter, await reporter.client.call("metrics", {}, { once: true, timeout: 5_000 }));
-      reporter.problem = undefined;
-      Object.assign(reporter, await readHealth(address));
+      const status = await this.askMember(member, "GET", STATUS, AbortSignal.timeout(TIMEOUT_MS));
+      this.#updateReporter(reporter, { ...status, cpu: numberOf(status.cpu) });
+      Object.assign(reporter, healthOf(status), { problem: undefined });
     } catch (error) {
       Object.assign(reporter, {
         figures: undefined, delivered: undefined, metrics: undefined, problem: error, trouble: "",
@@ -241,35 +261,36 @@ export class Figures extends EventTarget {
     Object.assign(reporter, { figures, at: now, delivered: delivered >= 0 ? delivered : undefined });
   }
 
-  async #readMetrics() {
-    Object.assign(this, await readHealth(""));
+  /** Returns false if a load balancer has sent the request to another node, or the node limits requests. */
+  async #readMetrics(name) {
+    try {
+      const status = await this.#node.askAt("", "GET", withNode(STATUS, name), AbortSignal.timeout(TIMEOUT_MS));
+      Object.assign(this, healthOf(status));
+      return true;
+    } catch (error) {
+      if (error.code === "WRONG_NODE") this.isBalanced = true;
+      else if (error.code !== "RATE_LIMIT_EXCEEDED") throw error;
+      return false;
+    }
   }
 
   async #readMembers() {
     const { node, members } = await this.#node.ask(
       "GET", "/api/v1/cluster", undefined, AbortSignal.timeout(TIMEOUT_MS));
-    this.isBalanced ||= node.name !== (this.#node.roost.session?.node ?? node.name);
-    this.#id = node.id;
+    this.#restID = node.id;
     this.#details = new Map(members.map(({ id, wire, bus, tlsListen }) => [id, { wire, bus, tlsListen }]));
   }
 }
 
-/** A node's `metrics`, and its `trouble`. */
-async function readHealth(address) {
-  const text = await (await fetch(`${address}/metrics`, { signal: AbortSignal.timeout(TIMEOUT_MS) })).text();
+const withNode = (path, node) => `${path}${path.includes("?") ? "&" : "?"}node=${encodeURIComponent(node)}`;
+
+/** The `metrics` and the `trouble` in a node's status. */
+function healthOf({ metrics: text, trouble }) {
   const metrics = new Map(text.split("\n").filter((line) => line && line[0] !== "#").map((line) => {
     const end = line.lastIndexOf(" ");
     return [line.slice(0, end), Number(line.slice(end + 1))];
   }));
-  const trouble = await readTrouble(address);
-  // A drained node is not ready either, but it accepts messages.
-  return { metrics, trouble: trouble === "this node is drained" ? "" : trouble };
-}
-
-/** Why a node accepts no messages, in its own words; empty if it does. */
-async function readTrouble(address) {
-  const answer = await fetch(`${address}/readyz`, { signal: AbortSignal.timeout(TIMEOUT_MS) });
-  return answer.ok ? "" : (await answer.text()).trim();
+  return { metrics, trouble };
 }
 
 /**

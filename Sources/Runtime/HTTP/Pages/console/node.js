@@ -5,7 +5,7 @@ import { parse } from "./json.js";
 const KEY = "roost-token";
 
 /** The address for the console's WebSocket to a node. A drained node keeps and accepts such connections. */
-export const consoleAddress = (origin) => `${origin}/live?console=true`;
+const consoleAddress = (origin) => `${origin}/live?console=true`;
 
 export class ServingNode extends EventTarget {
   #token;

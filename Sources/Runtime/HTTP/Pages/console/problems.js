@@ -92,7 +92,7 @@ function ofNode(figures) {
   }
   if (figures.isBalanced) {
     add(false, "A load balancer sends the requests of this page to different nodes.",
-      "Figures and connections may appear under the wrong node. Open the console at the address of one node.");
+      "Some figures and actions may be missing. Make it route by the parameter “node”, or use the address of one node.");
   }
   const damaged = figures.total("roost_log_damaged_parts_total");
   if (damaged) {
@@ -147,6 +147,7 @@ function ofClients(figures) {
 export function remedyOf(error) {
   if (error.code?.startsWith("AUTH_")) return "It rejects your login: all nodes need the same auth-secret-file.";
   if (error.code === "PERMISSION_DENIED") return "Your roles on that node do not grant monitor.";
+  if (error.code === "WRONG_NODE") return "Requests for it reach another node: make your proxy route by “node”.";
   return `Your browser cannot reach it, or it does not allow this page: add ${location.origin} to its origins.`;
 }
 
