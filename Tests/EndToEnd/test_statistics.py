@@ -122,3 +122,9 @@ def test_a_request_for_another_node_disconnects_nobody(pair, connect_client):
 def test_statistics_need_the_right_to_monitor(pair, path):
     tokens = ("wrong", token("ann", roles=["user"]), WATCHER)
     assert [pair[0].call("GET", path, token=each)[0] for each in tokens] == [401, 403, 200]
+
+
+def test_a_query_over_rest_is_not_a_slow_consumer(pair):
+    before = pair[0].metric("roost_slow_consumers_total")
+    assert pair[0].call("POST", "/api/v1/query", {"sql": "SELECT 1"})[0] == 200
+    assert pair[0].metric("roost_slow_consumers_total") == before

@@ -8,7 +8,8 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else { return }
         sessions[sessionIndex].isCongested = true
-        counters[.congestions] += 1
+        // HTTP requests use congestion to fetch a result chunk by chunk. That does not make them slow consumers.
+        if sessions[sessionIndex].dialect != Session.requestDialect { counters[.congestions] += 1 }
         for topic in sessions[sessionIndex].feeds.keys.sorted() {
             let heads = topics[topic].heads
             switch sessions[sessionIndex].feeds[topic]!.stage {
