@@ -393,7 +393,7 @@ def test_a_node_with_a_full_disk_gets_clients_only_if_it_is_the_last_one(proxy, 
         for node in nodes.nodes[:2]:
             node.kill()
         eventually("stored messages can be read", lambda: proxy.ask("GET", path, token=root)[0] == 200)
-        assert publish(proxy.ask) == 503
+        eventually("the full node answers publishes", lambda: publish(proxy.ask) == 503)
     finally:
         nodes.disk.set_fault("ok")
         for node in nodes.nodes[:2]:
