@@ -309,8 +309,11 @@ package final class PeerLedger: ReplicaLedger, Sendable {
 
     package func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
         // Matching can be slow, so use a copy of the registry instead of holding the lock.
-        let (registry, filters) = (registry, FilterTree(filters))
-        let topics = registry.liveTopics.filter { $0.durability == .memory && filters.hasMatch(for: $0.name) }
+        let (registry, tree) = (registry, FilterTree(filters))
+        // Exact names need no scan of all topics. Each subscription that waits for its topic announces one.
+        let names = filters.compactMap(\.exact)
+        let candidates = names.count == filters.count ? names.compactMap { registry.topic($0) } : registry.liveTopics
+        let topics = candidates.filter { $0.durability == .memory && tree.hasMatch(for: $0.name) }
         guard !topics.isEmpty else { return [] }
         return shared.read { sequencer in
             topics.compactMap { topic in
