@@ -32,7 +32,8 @@ package struct Occupancy {
 
     /// Returns the reason why a subscription with these options cannot be added.
     package func refusal(of options: OccupancyOptions, in name: TopicName) -> Refusal? {
-        let limit = Self.entriesPerNode / place.loops
+        // Keep room for system topics. Only authorized clients can subscribe to them.
+        let limit = Self.entriesPerNode / place.loops / (name.isSystem ? 1 : 2)
         guard options.contains(.counted), ownCounts[name] == nil, ownCounts.count >= limit else { return nil }
         return .presenceLimit(limit)
     }
@@ -55,7 +56,8 @@ package struct Occupancy {
         let count = ownCounts[name, default: 0] + difference
         ownCounts[name] = count > 0 ? count : nil
         let key = PresenceKey(.subscribers, in: name, connection: String(place.loop))
-        turn.emit(.announce([count > 0 ? .set(key, PresenceEntry(subscribers: count)) : .remove(key)]))
+        let entry = PresenceEntry(subscribers: count, since: turn.now.wall)
+        turn.emit(.announce([count > 0 ? .set(key, entry) : .remove(key)]))
     }
 
     /// Replaces the topics that a connection watches, and reports their current counts.

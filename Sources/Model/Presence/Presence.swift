@@ -70,10 +70,10 @@ package struct PresenceEntry: Equatable, Sendable {
         self.state = state
     }
 
-    /// Creates an entry of the kind ``PresenceScope/Kind/subscribers``.
-    package init(subscribers: Int) {
+    /// Creates an entry of the kind ``PresenceScope/Kind/subscribers``. `since` is when the number last changed.
+    package init(subscribers: Int, since: WallTime) {
         let state = withUnsafeBytes(of: UInt32(clamping: subscribers).bigEndian, Array.init)
-        self.init(user: "", since: WallTime(milliseconds: 0), state: state)
+        self.init(user: "", since: since, state: state)
     }
 
     /// The number of subscriptions in an entry of the kind ``PresenceScope/Kind/subscribers``.
