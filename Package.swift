@@ -84,6 +84,7 @@ let package = Package(
                 "Broker", "Clients", "Clustering", "CNanomsg", "COpenSSL", "CSQLite", "CUring", "Dialects", "JSON",
                 "Journal", "Model", "WebSocket", deque,
                 .product(name: "NIOSSL", package: "swift-nio-ssl"),
+                .product(name: "NIOHTTP1", package: "swift-nio"),
                 .product(name: "Hummingbird", package: "hummingbird"),
                 .product(name: "Yams", package: "Yams"),
                 .product(name: "Logging", package: "swift-log"),

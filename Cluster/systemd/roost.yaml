@@ -109,6 +109,12 @@ data: /var/lib/roost
 #  query-bytes: 1073741824
 #  queries: 64
 
+# --- Pusher ----------------------------------------------------------------------------------------------------------
+
+# Apps for Pusher clients, by id. See "Moving from Pusher, Soketi or Reverb" in the documentation.
+#pusher:
+#  1234: {key: shop-key, secret-file: /etc/roost/shop.secret, client-events: true}
+
 # --- Operation -------------------------------------------------------------------------------------------------------
 
 # The time, in seconds, over which a stopping node moves its clients to other nodes.

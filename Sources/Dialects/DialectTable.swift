@@ -9,6 +9,7 @@ package struct ConversationContext: Sendable {
     package let clock: @Sendable () -> WallTime
     /// The WebSocket subprotocol chosen in the handshake; `nil` for none.
     package var subprotocol: String?
+    package var pusher = PusherApps.none
     /// The limits of one GraphQL request.
     package var graphQL = GraphQLLimits()
     package var centrifugo: (any CentrifugoAuthority)?
@@ -99,6 +100,8 @@ package enum DialectTable {
         where isPath(path, "/environment/*/proxy/api/ws/v2/sql/execute")
             || isPath(path, "/api/v1/environments/*/proxy/api/ws/v2/sql/execute"):
             WebSocketEndpoint { _ in LensesConversation() }
+        case let path where PusherConversation.key(in: path) != nil:
+            WebSocketEndpoint { PusherConversation($0, path: path, query: query) }
         case "/echo" where testEndpoints: WebSocketEndpoint { _ in EchoConversation() }
         default: nil
         }

@@ -22,6 +22,7 @@ from wire import masked
 # DialectTable.
 ENDPOINTS = {
     "/live": ("live", 10), "/api/v1/stream": ("rusty", 5), "/ws": ("sqlatte", 5), "/graphql/ws": ("graphql_message", 5),
+    "/app/app-key?protocol=7&": ("pusher", 4),
     "/ws/chat": ("chat", 1), "/ws/chat/": ("chat", 3), "/ws/streams": ("chat", 1), "/ws/streams/": ("chat", 1),
     "/mqtt": ("mqtt", 4),
     "/api/v1/metrics/stream": ("rusty", 1), "/api/v1/documents/collections/*/watch": ("rusty", 2),
@@ -74,7 +75,8 @@ class Client(threading.Thread):
         protocol = ["Sec-WebSocket-Protocol: graphql-transport-ws"] if maker == "graphql_message" else []
         self._note(endpoint, path)
         wire.sendall(upgrade(self.node, path, *protocol))
-        if b" 101 " not in wire.recv(65_536):
+        self.inputs.greeting = wire.recv(65_536)
+        if b" 101 " not in self.inputs.greeting:
             return
         if protocol:
             wire.sendall(masked(0x81, b'{"type":"connection_init"}'))

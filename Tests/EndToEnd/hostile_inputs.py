@@ -4,6 +4,7 @@ All values depend on a seed. The node itself says what can be called: error mess
 schema, and REST an OpenAPI description. New methods are therefore tested automatically. The SQL functions are those of
 SQLite."""
 
+import hmac
 import json
 import re
 import sqlite3
@@ -126,6 +127,8 @@ class Inputs:
     users."""
 
     def __init__(self, known, chance, secret=None):
+        # The first bytes that the node sent on the current connection.
+        self.greeting = b""
         self.known, self.chance, self.secret = known, chance, secret
         self.attributes = self._attributes()
 
@@ -309,6 +312,18 @@ class Inputs:
         kinds = [each for each in self.known.chat_types if each != "disconnect" or self.often(0.1)]
         frame = self.some("content", "chat_id", "is_typing", "message_id", "status")
         return written({**frame, "type": self.chance.choice(kinds)})
+
+    def pusher(self):
+        """An event for the development app. Most signatures are valid, so that the input gets past them."""
+        socket_id = b"".join(re.findall(rb"socket_id\D+([\d.]+)", self.greeting)).decode()
+        kind = self.chance.choice(["", "private-", "presence-", "cache-", "presence-cache-", "#server-to-user-"])
+        name = self.chance.choice("ab") if self.often(0.9) else str(self.text())
+        event = self.chance.choice(["pusher:subscribe"] * 4 + ["pusher:unsubscribe", "pusher:signin", "client-x"])
+        user = written({"id": "a", "user_id": self.number(), "user_info": self.value(), "watchlist": [name, "b"]})
+        signed = f"{socket_id}:{':user:' if event == 'pusher:signin' else kind + name}:{user}"
+        signature = hmac.new(b"app-secret", signed.encode("utf-8", "replace"), "sha256").hexdigest()
+        data = {"channel": kind + name, "auth": f"app-key:{signature}", "channel_data": user, "user_data": user}
+        return written({"event": event, "channel": kind + name, "data": data if self.often(0.9) else self.value()})
 
     def lenses(self):
         limit = self.one("max.size", "max.query.time", "max.idle.time")

@@ -31,6 +31,8 @@ package enum PeerMessage: Sendable {
     /// Asks every event loop of a node to count its clients.
     case census(RequestID)
     case counted(CensusReport)
+    /// Reports the fingerprints of webhook events that no other node needs to send.
+    case webhooksDone([UInt64])
     /// Asks for events of a trace.
     case trace(TraceOrder)
     /// Reports events of a trace.
@@ -46,6 +48,7 @@ package enum PeerMessage: Sendable {
         case .consumer(.inquiry), .consumer(.assigned): .unconfirmed
         case .consumer, .directory: .never
         case .numbering, .instruction, .census, .counted: .never
+        case .webhooksDone: .never
         case .work(let work): work.key.acknowledges ? .unconfirmed : .unsent
         case .reply, .failed, .unanswered, .withdrawn, .deliveryAcknowledged, .deliveryDeclined, .ackTimedOut, .trace,
             .traced,
@@ -60,6 +63,7 @@ package enum PeerMessage: Sendable {
         case .consumer: WireVersions.consumers
         case .users: WireVersions.users
         case .numbering, .instruction, .census, .counted: WireVersions.contentTypes
+        case .webhooksDone: WireVersions.occupancy
         default: WireVersions.peerMessages
         }
     }
@@ -187,6 +191,9 @@ extension PeerMessage {
         case .counted(let report):
             writer.u8(53)
             report.encode(into: &writer)
+        case .webhooksDone(let fingerprints):
+            writer.u8(60)
+            for fingerprint in fingerprints { writer.u64(fingerprint) }
         case .trace(let order):
             writer.u8(9)
             writer.order(order)
@@ -247,6 +254,10 @@ extension PeerMessage {
         case 51: self = .instruction(try UserInstruction(from: &reader))
         case 52: self = .census(try reader.request())
         case 53: self = .counted(try CensusReport(from: &reader))
+        case 60:
+            var fingerprints: [UInt64] = []
+            while !reader.isAtEnd { fingerprints.append(try reader.u64()) }
+            self = .webhooksDone(fingerprints)
         case let kind: throw .invalid("peer message kind \(kind)")
         }
         try reader.requireEnd()

@@ -83,6 +83,7 @@ extension Shard {
         case .instruction(let instruction): receive(instruction, &turn)
         case .census(let id): answerCensus(id, &turn)
         case .counted(let report): censuses.receive(report, &sessions, &turn)
+        case .webhooksDone: break  // The front sends webhooks.
         case .trace(let order): watch(order, &turn)
         case .traced(let report): traced(report, &turn)
         case .users(let list): tracing.users.note(list)
@@ -99,6 +100,7 @@ extension Shard {
         case .consumer(let message): lost(message, &turn)
         case .directory: break
         case .work(let work): groups.declined(work.id, by: work.session, &topics, &turn)
+        case .webhooksDone: break
         case .reply(let id, _, _, let session): requests.replyLost(id, from: session, sessions, &turn)
         case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)
         case .numbering, .instruction, .census, .counted: break

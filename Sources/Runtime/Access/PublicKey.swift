@@ -151,17 +151,3 @@ final class PublicKey: @unchecked Sendable {
         Array(bytes).withUnsafeBufferPointer { BN_bin2bn($0.baseAddress, Int32(clamping: $0.count), nil) }
     }
 }
-
-/// HMAC with SHA-256 (RFC 2104): 32 bytes.
-package func hmacSHA256(_ message: [UInt8], key: [UInt8]) -> [UInt8] {
-    [UInt8](unsafeUninitializedCapacity: 32) { code, count in
-        let result = HMAC(EVP_sha256(), key, Int32(clamping: key.count), message, message.count, code.baseAddress, nil)
-        precondition(result != nil, "the crypto library has HMAC")
-        count = 32
-    }
-}
-
-/// Compares two byte arrays in constant time.
-func isEqualInConstantTime(_ left: [UInt8], _ right: [UInt8]) -> Bool {
-    left.count == right.count && CRYPTO_memcmp(left, right, left.count) == 0
-}

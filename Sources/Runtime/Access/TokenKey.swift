@@ -1,5 +1,6 @@
 import Foundation
 import JSON
+import Model
 
 /// A key that signs or verifies tokens. It is used with one algorithm only.
 package struct TokenKey: Sendable {

@@ -1,3 +1,4 @@
+import Dialects
 import Foundation
 import Model
 
@@ -84,6 +85,7 @@ extension FrontSettings {
         pongTimeout = limits.pong
         idleTimeout = limits.idle
         cookieName = configuration.cookieName
+        pusherApps = configuration.pusherApps.map(PusherApp.init)
         testEndpoints = configuration.testEndpoints
         compresses = configuration.compression
         compressionThreshold = configuration.compressionThreshold

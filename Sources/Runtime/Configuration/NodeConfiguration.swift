@@ -1,4 +1,5 @@
 import Broker
+import Dialects
 import Logging
 import Model
 
@@ -83,6 +84,8 @@ package struct NodeConfiguration: Sendable {
     /// Whether fan-out uses io_uring. The default, automatic, uses it only if it is faster.
     package var batchedSends: SendBatching
     package var access: AccessPolicy
+    /// The Pusher apps. If the file has none, a node without authentication has the development app.
+    package var pusherApps: [PusherApp.Settings] = []
     /// The names of this machine and of the addresses on which it listens.
     let ownHosts: [String]
     /// The original text of all settings that were set.
@@ -186,6 +189,9 @@ package struct NodeConfiguration: Sendable {
         anonymousRole = reader.text(.anonymous)
         tokenRole = reader.text(.tokenRole) ?? TokenVerifier.defaultRole
         if anonymousRole == nil, isOpenToAll { anonymousRole = AccessPolicy.admin }
+        pusherApps = try PusherAppReader.apps(in: layers)
+        if pusherApps.isEmpty, isOpenToAll, anonymousRole == AccessPolicy.admin { pusherApps = [.development] }
+        for index in pusherApps.indices { pusherApps[index].guestRights = defaultPermission.guest }
         try validate(isInsecureAllowed: try reader.flag(.insecureBind) ?? false)
     }
 
@@ -253,40 +259,26 @@ package struct NodeConfiguration: Sendable {
     private static func topicRule(
         _ text: String, _ settings: [String: String], _ place: String
     ) throws(ConfigurationError) -> TopicRule {
-        let path = "\(SettingKey.topics).\(text)"
-        func value<Value>(
-            _ key: String, expected: String, _ read: (String) -> Value?
-        ) throws(ConfigurationError) -> Value? {
-            guard let text = settings[key] else { return nil }
-            guard let value = read(text) else {
-                throw .invalid(key: "\(path).\(key)", place: place, value: text, expected: expected)
-            }
-            return value
-        }
-        func limit(_ key: String) throws(ConfigurationError) -> UInt64? {
-            try value(key, expected: "a whole number from 1") { UInt64($0).flatMap { $0 > 0 ? $0 : nil } }
-        }
         let known = [
             "create-on-use", "durability", "owner", "permission", "retention.bytes", "retention.messages",
             "retention.seconds",
         ]
-        for key in settings.keys.sorted() where !known.contains(key) {
-            throw .unknownKey("\(path).\(key)", place: place, nearest: nearest(to: key, in: known))
+        let section = try SectionReader(settings, at: "\(SettingKey.topics).\(text)", in: place, keys: known)
+        func limit(_ key: String) throws(ConfigurationError) -> UInt64? {
+            try section.value(key, expected: "a whole number from 1") { UInt64($0).flatMap { $0 > 0 ? $0 : nil } }
         }
         let filter: TopicFilter
         do { filter = try TopicFilter(text) } catch {
             throw .invalid(key: SettingKey.topics, place: place, value: text, expected: "a topic filter: \(error)")
         }
         var rule = TopicRule(filter)
-        rule.isCreatedOnUse =
-            try value("create-on-use", expected: "true or false") { ["true": true, "false": false][$0.lowercased()] }
-            ?? false
+        rule.isCreatedOnUse = try section.flag("create-on-use") ?? false
         rule.durability =
-            try value("durability", expected: "disk or memory") {
+            try section.value("durability", expected: "disk or memory") {
                 ["disk": TopicDefinition.Durability.disk, "memory": .memory][$0]
             } ?? .disk
         rule.owner = settings["owner"]
-        rule.permission = try value(
+        rule.permission = try section.value(
             "permission", expected: "everybody, owner, or a number of 21 bits", permission)
         let retention = Retention(
             messages: try limit("retention.messages"), bytes: try limit("retention.bytes"),

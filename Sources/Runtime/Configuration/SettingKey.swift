@@ -81,6 +81,8 @@ package enum SettingKey: String, CaseIterable, Sendable {
     package static let roles = "roles"
     /// The section of the file that defines how topics are created, by filter.
     package static let topics = "topics"
+    /// The section of the file that defines Pusher apps, by id.
+    package static let pusher = "pusher"
 
     /// The name of the environment variable.
     package var variable: String {

@@ -10,6 +10,8 @@ package struct SettingLayer: Sendable {
     package private(set) var roles: [String: [String: [String]]] = [:]
     /// The topic rules in file order: each filter with its settings.
     private(set) var topics: [(filter: String, settings: [String: String])] = []
+    /// The Pusher apps in file order.
+    private(set) var pusherApps: [(id: String, settings: [String: String])] = []
 
     package init(place: String, values: [SettingKey: [String]]) {
         self.place = place
@@ -60,14 +62,17 @@ package struct SettingLayer: Sendable {
             if path == SettingKey.roles {
                 try readRoles(value)
             } else if path == SettingKey.topics {
-                try readTopics(value)
+                topics = try entries(value, of: path, namedBy: "topic filters")
+            } else if path == SettingKey.pusher {
+                pusherApps = try entries(value, of: path, namedBy: "app ids", lists: ["webhook.events"])
             } else if let key = SettingKey(rawValue: path) {
                 values[key] = try texts(of: value, path, isList: key.isList)
             } else if section == nil, Self.sections.contains(name), let nested = value.mapping {
                 try read(nested, under: name)
             } else {
                 let known =
-                    SettingKey.allCases.map(\.rawValue) + [SettingKey.roles, SettingKey.topics] + Self.sections.sorted()
+                    SettingKey.allCases.map(\.rawValue) + [SettingKey.roles, SettingKey.topics, SettingKey.pusher]
+                    + Self.sections.sorted()
                 throw .unknownKey(path, place: place, nearest: nearest(to: path, in: known))
             }
         }
@@ -94,29 +99,31 @@ package struct SettingLayer: Sendable {
         }
     }
 
-    private mutating func readTopics(_ node: Yams.Node) throws(ConfigurationError) {
+    /// Reads a section of named entries. Nested keys are joined with a dot, and the items of `lists` with commas.
+    private func entries(
+        _ node: Yams.Node, of section: String, namedBy names: String, lists: Set<String> = []
+    ) throws(ConfigurationError) -> [(String, [String: String])] {
         guard let mapping = node.mapping else {
-            throw .fileInvalid(path: place, reason: "topics must be a mapping of topic filters to settings")
+            throw .fileInvalid(path: place, reason: "\(section) must be a mapping of \(names) to settings")
         }
-        for (filter, value) in mapping {
-            let path = "topics.\(filter.string ?? "?")"
-            guard let filter = filter.string, let given = value.mapping else {
+        var entries: [(String, [String: String])] = []
+        for (name, value) in mapping {
+            let path = "\(section).\(name.string ?? "?")"
+            guard let name = name.string, let given = value.mapping else {
                 throw .fileInvalid(path: place, reason: "\(path) must be a mapping of settings to values")
             }
             var settings: [String: String] = [:]
-            for (key, value) in given {
-                let name = key.string ?? "?"
-                if let nested = value.mapping {
-                    for (key, value) in nested {
-                        let key = "\(name).\(key.string ?? "?")"
-                        settings[key] = try texts(of: value, "\(path).\(key)", isList: false).first
-                    }
-                } else {
-                    settings[name] = try texts(of: value, "\(path).\(name)", isList: false).first
+            for (outer, value) in given {
+                let outer = outer.string ?? "?"
+                let nested = value.mapping?.map { ("\(outer).\($0.key.string ?? "?")", $0.value) }
+                for (key, value) in nested ?? [(outer, value)] {
+                    let items = try texts(of: value, "\(path).\(key)", isList: lists.contains(key))
+                    settings[key] = items.joined(separator: ",")
                 }
             }
-            topics.append((filter, settings))
+            entries.append((name, settings))
         }
+        return entries
     }
 
     private func texts(of node: Yams.Node, _ path: String, isList: Bool) throws(ConfigurationError) -> [String] {

@@ -26,6 +26,7 @@ package struct Front: Sendable {
     ) async throws -> Front {
         var ports: [FrontPort] = []
         var lackingRings = 0
+        let webhookClients = try WebhookDriver.clients(for: settings.pusherApps)
         let exchange = FrameExchange(loops: Array(group.makeIterator()).count)
         for (index, eventLoop) in group.makeIterator().enumerated() {
             let (port, lacksRing) = try await eventLoop.submit {
@@ -33,6 +34,9 @@ package struct Front: Sendable {
                 let port = FrontPort.start(
                     loop: index, on: eventLoop, settings: settings, shardSettings: shardSettings, access: access,
                     services: services, authentication: authentication, exchange: exchange)
+                if index == 0, !webhookClients.isEmpty, let loop = port.confined {
+                    loop.webhooks = WebhookDriver(webhookClients, on: loop, logger: logger)
+                }
                 return (port, port.confined?.sendRing == nil)
             }.get()
             ports.append(port)
@@ -73,6 +77,9 @@ package struct Front: Sendable {
         }
         conversation.graphQL = settings.graphQL
         conversation.centrifugo = CentrifugoAuthentication(settings.centrifugo, node: inUse)
+        conversation.pusher = PusherApps(settings.pusherApps) { [first = ports[0]] event in
+            first.run { $0.webhooks?.run { $0.enqueue(event, at: $1.monotonic, into: &$2) } }
+        }
         let shared = FrontShared(
             conversation: conversation,
             http: serving.takeover(), admission: AdmissionControl(settings: settings))

@@ -43,6 +43,12 @@ package struct FrontCounters: Equatable, Sendable {
         case bytesAfterCompression
         /// Connections closed because a compressed message was invalid or too large when inflated.
         case inflateRefusals
+        /// Webhook events that their receiver accepted.
+        case webhooksDelivered
+        /// Webhook events that were given up.
+        case webhooksDropped
+        /// Webhook requests that failed.
+        case webhookFailures
     }
 
     private var counts = Counter.allCases.map { _ in UInt64(0) }

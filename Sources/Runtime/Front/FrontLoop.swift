@@ -41,6 +41,8 @@ package final class FrontLoop {
 
     /// The running queries of this loop's sessions.
     var queries: [QueryID: any QueryHandle] = [:]
+    /// Sends the node's webhooks; nil except on the first loop of a node that has any.
+    var webhooks: WebhookDriver?
     private var shard: Shard
     let ledger: any Ledger
     private var effects: [ShardEffect] = []
@@ -61,8 +63,7 @@ package final class FrontLoop {
     private var pinging: RepeatedTask?
     private var pingRound = 0
     private var sessionCount: UInt64 = 0
-    /// The prefix of this loop's session ids: 56 random bits, chosen at startup. A counter follows the prefix. The
-    /// first 1.6 million ids fit in 15 bytes, so Swift stores them without an allocation.
+    /// The start of this loop's session ids. See ``SessionName``.
     private let sessionPrefix: String
     /// Whether the node is stopping or leaving.
     private var isDraining = false
@@ -101,7 +102,7 @@ package final class FrontLoop {
             settings: shardSettings, access: access, ledger: ledger, place: start.place, topics: start.topics,
             heads: start.heads,
             deliveredThrough: start.deliveredThrough)
-        sessionPrefix = base64URLEncode((0..<7).map { _ in UInt8.random(in: 0...255) }) + "."
+        sessionPrefix = SessionName.text(ofPrefix: .random(in: SessionName.prefixes))
     }
 
     /// Returns a refusal if a principal lacks the permission for an action, whether or not the topic exists.
@@ -302,6 +303,7 @@ package final class FrontLoop {
     }
 
     func presenceChanged(_ events: [PresenceEvent]) {
+        webhooks?.run { $0.presenceChanged(events, at: $1.monotonic, into: &$2) }
         shard.presenceChanged(events, at: settings.clock(), into: &effects)
         executeEffects()
     }
@@ -313,11 +315,15 @@ package final class FrontLoop {
     }
 
     func peersChanged(_ peers: LivingPeers) {
+        webhooks?.run { $0.peersChanged(peers, at: $1.monotonic, into: &$2) }
         shard.peersChanged(peers, at: settings.clock(), into: &effects)
         executeEffects()
     }
 
     func deliver(_ peerMessage: PeerMessage) {
+        if case .webhooksDone(let fingerprints) = peerMessage {
+            webhooks?.run { webhooks, now, _ in webhooks.peerFinished(fingerprints, at: now.monotonic) }
+        }
         shard.route(peerMessage, at: settings.clock(), into: &effects)
         executeEffects()
     }
@@ -498,6 +504,7 @@ package final class FrontLoop {
         (isDraining, isStopping) = (true, true)
         cancelOperatorDrain()
         pinging?.cancel()
+        webhooks = nil
         wakeUp?.timer.cancel()
         wakeUp = nil
         let now = settings.clock().wall

@@ -160,6 +160,9 @@ package struct FrontPort: Sendable {
     /// Pauses the loop's queue groups and writes their progress. Returns whether no message is in flight.
     package func pauseGroups() async -> Bool { await ask { $0.pauseGroups() } ?? true }
 
+    /// Whether the loop has webhooks to send right now.
+    func isSendingWebhooks() async -> Bool { await ask { $0.webhooks?.isBusy == true } ?? false }
+
     /// Accepts clients again after a drain was cancelled.
     package func reopen() { run { $0.reopen() } }
 

@@ -73,6 +73,8 @@ package struct FrontSettings: Sendable {
     /// Name of the cookie from which a browser's token is read. Default `token`.
     package var cookieName = "token"
     package var centrifugo = CentrifugoConfiguration()
+    /// The applications that Pusher clients can use. Default none.
+    package var pusherApps: [PusherApp] = []
     /// Limits of a GraphQL request.
     package var graphQL = GraphQLLimits()
     /// Whether the endpoints for conformance tests are enabled. Default false.

@@ -23,6 +23,7 @@ struct HTTPServing: Sendable {
         operations.addRoutes(to: router)
         CentrifugoEndpoint(rest: rest).addRoutes(to: router)
         pages.addRoutes(to: router)
+        PusherEndpoint(rest: rest).addRoutes(to: router)
         let responder = router.buildResponder()
         let configuration = HTTP1Channel.Configuration(
             additionalChannelHandlers: [

@@ -120,6 +120,13 @@ extension FrontFigures {
             Metric(
                 "roost_slow_consumers_total", .counter, help: "Connections that were too slow for the live stream.",
                 shard[.congestions]),
+            Metric(
+                "roost_webhook_events_total", .counter, help: "Pusher webhook events of this node, by outcome.",
+                samples: [("delivered", counters[.webhooksDelivered]), ("dropped", counters[.webhooksDropped])]
+                    .map { Metric.Sample(Double($1), labels: [.init("outcome", $0)]) }),
+            Metric(
+                "roost_webhook_failures_total", .counter, help: "Pusher webhook requests that failed.",
+                counters[.webhookFailures]),
             Metric("roost_gaps_total", .counter, help: "Gaps reported to subscribers.", shard[.gaps]),
             Metric(
                 "roost_delivery_seconds",

@@ -16,6 +16,8 @@ struct NodeStop {
     /// How long to wait for acknowledgements from group members on other nodes. After that, another node redelivers the
     /// unacknowledged messages.
     private static let groupLimit: Duration = .seconds(2)
+    /// How long to wait for webhook requests that are in flight.
+    private static let webhookLimit: Duration = .seconds(2)
 
     /// Moves the clients to other nodes, finishes pending responses, waits for peers to receive everything, and closes
     /// the node.
@@ -51,6 +53,7 @@ struct NodeStop {
         let grace: Duration = nodes.isEmpty ? .seconds(1) : window + ClientConnection.moveLimit
         await wait(atMost: grace) { [front] in await front.clientCount() == 0 }
         await wait(atMost: groupLimit) { [front] in await front.pauseGroups() }
+        await wait(atMost: webhookLimit) { [front] in await !front.ports[0].isSendingWebhooks() }
     }
 
     private static func wait(atMost timeout: Duration, _ holds: @Sendable () async -> Bool) async {

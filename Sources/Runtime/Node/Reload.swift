@@ -45,11 +45,12 @@ struct Reload: Sendable {
         logger.notice(
             "configuration reloaded",
             metadata: security == nil ? [:] : ["certificate": "\(configuration.tlsCertificateFile ?? "")"])
-        let pending = configuration.changes(since: started).filter { !Self.reloadable.contains($0) }
+        var pending = configuration.changes(since: started).filter { !Self.reloadable.contains($0) }.map(\.rawValue)
+        if configuration.pusherApps != started.pusherApps { pending.append(SettingKey.pusher) }
         guard !pending.isEmpty else { return }
         logger.warning(
             "some changed settings need a restart",
-            metadata: ["keys": "\(pending.map(\.rawValue).joined(separator: ", "))"])
+            metadata: ["keys": "\(pending.joined(separator: ", "))"])
     }
 
     /// Records added, removed and changed users in the audit log.

@@ -1,0 +1,162 @@
+import Broker
+import Model
+
+/// A Pusher application: its credentials, its settings, and the topics that hold its channels.
+package final class PusherApp: Sendable {
+    package let settings: Settings
+    /// Encodes messages as the events of this app.
+    let encoding: EventEncoding
+    /// The principal of clients that have not signed in. It has no role, so it can only use what it is granted.
+    let anonymous = Principal(user: "", groups: [PusherApp.owner], roles: [])
+
+    /// The owner and the group of the topics that apps create.
+    private static let owner = "$pusher"
+
+    package struct Settings: Equatable, Sendable {
+        package let id: String
+        package let key: String
+        package let secret: [UInt8]
+        package var namespace: PusherNamespace
+        /// Whether subscribers of private and presence channels may send events; default false.
+        package var allowsClientEvents = false
+        /// Whether subscribers are told the number of subscriptions; default false.
+        package var reportsCounts = false
+        package var limits = Limits()
+        package var webhook: PusherWebhookTarget?
+        /// What other Roost users may do with the topics that the app creates, if their roles allow it.
+        package var guestRights = PermissionMask.standard.guest
+        /// Whether everybody knows the key and the secret. See ``PusherApp/refusal(given:)``.
+        package var isWellKnown = false
+
+        package init(id: String, key: String, secret: [UInt8]) {
+            self.id = id
+            self.key = key
+            self.secret = secret
+            namespace = PusherNamespace(app: id)
+        }
+
+        /// The app of a node without authentication. Its id is a number, because Pusher's Python library
+        /// accepts no other.
+        package static var development: Settings {
+            var settings = Settings(id: "1", key: "app-key", secret: Array("app-secret".utf8))
+            settings.namespace.publicPrefix = ""
+            settings.namespace.privatePrefix = ""
+            settings.allowsClientEvents = true
+            settings.isWellKnown = true
+            return settings
+        }
+    }
+
+    package struct Limits: Equatable, Sendable {
+        /// The maximum size of an event's data in bytes.
+        package var eventBytes = 10_240
+        /// The maximum number of events in a request to `batch_events`.
+        package var batchEvents = 10
+        /// The maximum number of client events per second and connection.
+        package var clientEventsPerSecond = 10
+        /// The maximum number of users in a presence channel.
+        package var presenceMembers = 1_000
+        /// The maximum number of channels per connection.
+        package var channels = 1_000
+    }
+
+    package init(_ settings: Settings) {
+        self.settings = settings
+        encoding = EventEncoding(id: 20, variant: Array(settings.id.utf8)) { [namespace = settings.namespace] item in
+            item.record.message.map { PusherFrames.event($0, in: namespace.channelName(of: $0.topic)) } ?? []
+        }
+    }
+
+    // MARK: Signatures
+
+    /// The HMAC-SHA256 of a text, in hexadecimal digits.
+    package func signature(of text: [UInt8]) -> String { hexadecimal(hmacSHA256(text, key: settings.secret)) }
+
+    /// Whether `auth` is `KEY:SIGNATURE` for this text.
+    func accepts(_ auth: ArraySlice<UInt8>?, for text: [UInt8]) -> Bool {
+        isEqualInConstantTime(Array(auth ?? []), Array("\(settings.key):\(signature(of: text))".utf8))
+    }
+
+    // MARK: Principals
+
+    /// Returns the reason why a client may not use the app, given the result of the node's own authentication.
+    ///
+    /// Well-known credentials prove nothing. So such an app only serves clients that may do everything anyway.
+    package func refusal(given verdict: @autoclosure () -> Result<Principal, Refusal>) -> Refusal? {
+        guard settings.isWellKnown else { return nil }
+        switch verdict() {
+        case .failure(let refusal): return refusal
+        case .success(let principal):
+            return principal.isAnonymous && principal.roles == [AccessPolicy.admin] ? nil : .authenticationRequired
+        }
+    }
+
+    /// The principal of a user who has signed in. Its name differs from those of Roost's users and other apps' users.
+    package func principal(of user: String) -> Principal {
+        Principal(user: "\(Self.owner)/\(settings.id)/\(user)", groups: anonymous.groups, roles: [])
+    }
+
+    /// The principal of a signed HTTP request that concerns these channels.
+    package func principal(for channels: [PusherChannel]) -> Principal {
+        var principal = Principal(user: "\(Self.owner)/\(settings.id)", groups: anonymous.groups, roles: [])
+        for channel in channels { principal.grants[channel.topic] = [.read, .write, .create] }
+        return principal
+    }
+
+    // MARK: Events
+
+    /// The maximum length of an event's name in bytes.
+    private static let eventNameLimit = 200
+
+    /// Returns the command that publishes an event. It creates the channel's topic if necessary.
+    func publish(
+        _ event: String, data: [UInt8], in channel: PusherChannel, except socket: PusherSocketID?
+    ) throws(PusherError) -> Command.Publish {
+        guard (1...Self.eventNameLimit).contains(event.utf8.count), !PusherFrames.isReserved(event) else {
+            throw .invalid(
+                "an event name must have 1 to \(Self.eventNameLimit) bytes, and must not start with \"pusher:\" or "
+                    + "\"pusher_internal:\"")
+        }
+        let limit = settings.limits.eventBytes
+        guard data.count <= limit else {
+            throw PusherError(status: 413, "the event's data has \(data.count) bytes; it may have at most \(limit)")
+        }
+        var publish = Command.Publish(topic: channel.topic, payload: data, event: event)
+        publish.contentType = ContentType(detecting: data)
+        publish.excludedSession = socket?.session?.text
+        publish.createsTopic = defaults(for: channel.topic)
+        return publish
+    }
+
+    private func defaults(for topic: TopicName) -> TopicDefaults {
+        var defaults = TopicDefaults()
+        defaults.owner = Self.owner
+        defaults.retention = Retention(seconds: UInt64(PusherCacheSearch.lifetime.components.seconds))
+        // On a system topic, Execute would let users without any role send requests.
+        let guest = topic.isSystem ? settings.guestRights.intersection([.peek, .read]) : settings.guestRights
+        defaults.permission = PermissionMask(guest: guest, owner: .all, group: PermissionMask.standard.group)
+        return defaults
+    }
+}
+
+/// The Pusher applications of a node.
+package final class PusherApps: Sendable {
+    package let all: [PusherApp]
+    private let byKey: [String: PusherApp]
+    private let byID: [String: PusherApp]
+    /// Receives the webhook events that only this node knows about. Called on any event loop.
+    let report: @Sendable (PusherWebhookEvent) -> Void
+
+    package static let none = PusherApps([])
+
+    package init(_ apps: [PusherApp], report: @escaping @Sendable (PusherWebhookEvent) -> Void = { _ in }) {
+        all = apps
+        byKey = Dictionary(apps.map { ($0.settings.key, $0) }) { first, _ in first }
+        byID = Dictionary(apps.map { ($0.settings.id, $0) }) { first, _ in first }
+        self.report = report
+    }
+
+    subscript(key key: String) -> PusherApp? { byKey[key] }
+
+    subscript(id id: String) -> PusherApp? { byID[id] }
+}

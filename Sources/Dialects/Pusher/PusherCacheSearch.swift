@@ -1,0 +1,49 @@
+import Broker
+import Model
+
+/// Searches a cache channel's history backwards for the newest event that no client has sent.
+package struct PusherCacheSearch: Sendable {
+    /// How long an event stays in the cache.
+    static let lifetime: Duration = .seconds(30 * 60)
+
+    private let topic: TopicName
+    /// Messages after this cursor are skipped; nil to skip none.
+    private let end: Cursor?
+    private var before: Stamp?
+    /// The sizes of the remaining pages. An event behind more client events than this counts as a cache miss.
+    private var pages: ArraySlice<Int> = [4, 250, 250, 250, 250]
+    /// The cached event; nil if none was found.
+    package private(set) var found: Record?
+
+    package init(_ topic: TopicName, through end: Cursor? = nil) {
+        self.topic = topic
+        self.end = end
+    }
+
+    /// The command that reads the next page; nil if the search is over.
+    package var nextRead: Command? {
+        guard let size = pages.first else { return nil }
+        var history = Command.History(topic: topic, limit: size)
+        history.before = before
+        return .history(history)
+    }
+
+    /// Examines the reply to ``nextRead``. A refusal ends the search: usually the topic does not exist yet.
+    package mutating func examine(_ reply: Reply, at now: WallTime) {
+        guard case .history(_, let page) = reply, let oldest = page.messages.first?.record else { return pages = [] }
+        if let newest = page.messages.last(where: { isCached($0.record) })?.record {
+            if now - newest.time.wall < Self.lifetime { found = newest }
+            pages = []
+        } else {
+            before = Stamp(time: oldest.time, origin: oldest.origin)
+            pages = pages.dropFirst()
+        }
+    }
+
+    private func isCached(_ record: Record) -> Bool {
+        guard let message = record.message, message.header(PusherFrames.senderHeader) == nil else { return false }
+        guard let end else { return true }
+        let partition = record.partition(of: message)
+        return message.offset <= end[partition] || end.isComplete(partition)
+    }
+}

@@ -1,0 +1,153 @@
+import Broker
+import Model
+
+/// A connection's subscription to one channel.
+///
+/// Most channels need a single command. Cache and presence channels take more steps:
+///
+/// 1. Subscribe without messages. This grants access, fixes a position in the topic, and starts the member events.
+/// 2. Find the cached event before that position.
+/// 3. List the members, and check that there is room for another one.
+/// 4. Subscribe again, now with messages and as a member.
+///
+/// So the client gets the confirmation first, then the cached event, and then each later event once.
+struct PusherSubscription {
+    let channel: PusherChannel
+    /// nil unless the channel is a presence channel.
+    let identity: MemberIdentity?
+    /// Distinguishes replies from those to an earlier subscription to the same channel.
+    let number: UInt32
+    private let app: PusherApp
+    /// Whether the connection is subscribed already and only needs another confirmation.
+    private let isRepeated: Bool
+    /// nil once the subscription is confirmed.
+    private var setup: Setup? = Setup()
+
+    /// A class, so that confirmed subscriptions stay small.
+    private final class Setup {
+        var stage = Stage.reserving
+        var position: Cursor?
+        var cache: PusherCacheSearch?
+        var members: [MemberIdentity]?
+    }
+
+    private enum Stage { case reserving, searchingCache, listingMembers, joining }
+
+    /// What to do after a reply.
+    enum Progress {
+        case run(Command)
+        /// Send these frames. The subscription is live.
+        case confirmed([[UInt8]], isCacheMiss: Bool)
+    }
+
+    init(
+        _ channel: PusherChannel, as identity: MemberIdentity?, number: UInt32, of app: PusherApp, isRepeated: Bool
+    ) {
+        (self.channel, self.identity, self.number) = (channel, identity, number)
+        (self.app, self.isRepeated) = (app, isRepeated)
+    }
+
+    var isConfirmed: Bool { setup == nil }
+
+    /// Returns the first command.
+    mutating func start() -> Command {
+        guard let setup else { preconditionFailure("a subscription starts before it is confirmed") }
+        guard !isRepeated, channel.isCache || identity != nil else { return nextCommand(setup) }
+        var subscribe = Self.subscribe(to: channel)
+        subscribe.conditions = [.anyEvent([])]
+        subscribe.channel.occupancy.remove(.counted)
+        return .subscribe(subscribe)
+    }
+
+    /// Continues with the reply to the last command. Returns nil if no reply was expected.
+    mutating func advance(with reply: Reply, at now: WallTime) throws(PusherError) -> Progress? {
+        guard let setup else { return nil }
+        switch (setup.stage, reply) {
+        case (.searchingCache, _): setup.cache?.examine(reply, at: now)
+        case (_, .refused(let refusal)): throw PusherError(ofSubscription: refusal)
+        case (.reserving, .subscribed(_, let cursors, _, _)):
+            guard channel.isCache else { break }
+            setup.position = cursors.first?.cursor
+            setup.cache = PusherCacheSearch(channel.topic, through: setup.position)
+        case (.listingMembers, .presence(_, let list)): setup.members = try otherMembers(in: list)
+        case (.joining, .subscribed):
+            self.setup = nil
+            return confirmation(setup)
+        default: return nil
+        }
+        return .run(nextCommand(setup))
+    }
+
+    private func nextCommand(_ setup: Setup) -> Command {
+        if let read = setup.cache?.nextRead {
+            setup.stage = .searchingCache
+            return read
+        }
+        if identity != nil, setup.members == nil {
+            setup.stage = .listingMembers
+            return .presence(channel.topic)
+        }
+        setup.stage = .joining
+        var subscribe = Self.subscribe(to: channel)
+        subscribe.since = setup.position.map { .start(.cursor($0)) }
+        if let identity {
+            subscribe.presence = .member
+            subscribe.channel.identity = identity
+        } else if app.settings.reportsCounts, channel.kind != .user {
+            subscribe.channel.occupancy.insert(.observesCount)
+        }
+        return .subscribe(subscribe)
+    }
+
+    /// A plain subscription to a channel that the client is authorized for. It never creates a topic.
+    static func subscribe(to channel: PusherChannel) -> Command.Subscribe {
+        var subscribe = Command.Subscribe(filters: [TopicFilter(channel.topic)])
+        subscribe.channel.missingTopic = .wait
+        subscribe.channel.grant = channel.takesClientEvents ? [.read, .write, .create] : .read
+        subscribe.channel.occupancy = channel.kind == .presence ? [.counted, .observesUsers] : .counted
+        return subscribe
+    }
+
+    private func otherMembers(in list: PresenceList) throws(PusherError) -> [MemberIdentity] {
+        guard list.members.count == list.count else { throw .limitReached("the channel has too many connections") }
+        let users = list.pusherMembers
+        let others = users.filter { isOther($0.user) }
+        let limit = app.settings.limits.presenceMembers
+        guard others.count < max(limit, users.count) else {
+            throw .limitReached("the channel is full: it may have at most \(limit) members")
+        }
+        return others
+    }
+
+    private func confirmation(_ setup: Setup) -> Progress {
+        let success = PusherFrames.subscribed(channel.name, members: identity.map { (setup.members ?? []) + [$0] })
+        guard let cache = setup.cache else { return .confirmed([success], isCacheMiss: false) }
+        let cached = cache.found?.message.map { PusherFrames.event($0, in: channel.name) }
+        return .confirmed([success, cached ?? PusherFrames.cacheMiss(channel.name)], isCacheMiss: cached == nil)
+    }
+
+    /// Returns the frames for a user who has joined or left. Before the confirmation, updates its list instead.
+    mutating func frames(for event: PresenceEvent) -> [[UInt8]] {
+        var frames: [[UInt8]] = []
+        if let user = event.departedUser, isOther(user) {
+            setup?.members?.removeAll { $0.user == user }
+            frames.append(PusherFrames.memberRemoved(user, from: channel.name))
+        }
+        if event.isNewUser, isOther(event.entry.user) {
+            setup?.members?.append(MemberIdentity(user: event.entry.user, state: event.entry.state))
+            frames.append(PusherFrames.memberAdded(event.entry, to: channel.name))
+        }
+        return isConfirmed || isRepeated ? frames : []
+    }
+
+    private func isOther(_ user: String) -> Bool { !user.isEmpty && user != identity?.user }
+}
+
+extension PresenceList {
+    /// Each user once, in the order of arrival. Anonymous members from other endpoints are left out.
+    var pusherMembers: [MemberIdentity] {
+        var seen: Set<String> = [""]
+        return members.filter { seen.insert($0.entry.user).inserted }
+            .map { MemberIdentity(user: $0.entry.user, state: $0.entry.state) }
+    }
+}

@@ -1,0 +1,72 @@
+import Broker
+import Model
+
+/// The channels of one connection.
+struct PusherSubscriptions {
+    private let app: PusherApp
+    private let report: @Sendable (PusherWebhookEvent) -> Void
+    private var subscriptions: [TopicName: PusherSubscription] = [:]
+    /// The subscriptions that wait for a reply, by their number.
+    private var pending: [UInt32: TopicName] = [:]
+    private var lastNumber: UInt32 = 0
+
+    init(app: PusherApp, report: @escaping @Sendable (PusherWebhookEvent) -> Void) {
+        self.app = app
+        self.report = report
+    }
+
+    subscript(topic: TopicName) -> PusherSubscription? { subscriptions[topic] }
+
+    /// Subscribes to a channel that the client is authorized for.
+    mutating func add(_ channel: PusherChannel, as identity: MemberIdentity?) throws(PusherError) -> [DialectStep] {
+        let (existing, limit) = (subscriptions[channel.topic], app.settings.limits.channels)
+        guard existing != nil || subscriptions.count < limit else {
+            throw .limitReached("a connection may have at most \(limit) channels: unsubscribe from one first")
+        }
+        let isRepeated = existing != nil && existing?.identity == identity
+        // The confirmation that is still to come answers both requests.
+        if isRepeated, existing?.isConfirmed == false { return [] }
+        let steps = isRepeated ? [] : remove(channel.topic)
+        lastNumber &+= 1
+        var subscription = PusherSubscription(
+            channel, as: identity, number: lastNumber, of: app, isRepeated: isRepeated)
+        let command = subscription.start()
+        subscriptions[channel.topic] = subscription
+        pending[lastNumber] = channel.topic
+        return steps + [PusherRequest.subscribe.step(command, number: lastNumber)]
+    }
+
+    mutating func remove(_ topic: TopicName) -> [DialectStep] {
+        guard let removed = subscriptions.removeValue(forKey: topic) else { return [] }
+        pending[removed.number] = nil
+        // The subscription to a user's channel shows that the user is online. It lasts as long as the connection.
+        return removed.channel.kind == .user ? [] : [PusherRequest.silent.step(.unsubscribe([TopicFilter(topic)]))]
+    }
+
+    /// Ends a subscription, and tells the client why.
+    mutating func fail(_ topic: TopicName, with error: PusherError) -> [DialectStep] {
+        guard let name = subscriptions[topic]?.channel.name else { return [] }
+        return remove(topic) + [.send(PusherFrames.subscriptionError(error, in: name))]
+    }
+
+    /// Continues a subscription with a reply. Does nothing if the client has unsubscribed in the meantime.
+    mutating func steps(for reply: Reply, to number: UInt32, at now: WallTime) -> [DialectStep] {
+        guard let topic = pending[number], let channel = subscriptions[topic]?.channel else { return [] }
+        do throws(PusherError) {
+            switch try subscriptions[topic]?.advance(with: reply, at: now) {
+            case nil: return []
+            case .run(let command): return [PusherRequest.subscribe.step(command, number: number)]
+            case .confirmed(let frames, let isCacheMiss):
+                pending[number] = nil
+                if isCacheMiss, app.wants(.cacheMiss) { report(PusherWebhookEvent(.cacheMiss, in: channel, of: app)) }
+                return frames.map { .send($0) }
+            }
+        } catch {
+            return fail(topic, with: error)
+        }
+    }
+
+    mutating func steps(for event: PresenceEvent) -> [DialectStep] {
+        (subscriptions[event.key.place.topic]?.frames(for: event) ?? []).map { .send($0) }
+    }
+}

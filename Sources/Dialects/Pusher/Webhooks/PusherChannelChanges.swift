@@ -1,0 +1,99 @@
+import Broker
+import DequeModule
+import Model
+
+/// Derives webhook events from the cluster's presence events.
+///
+/// A departure is held back for ``grace``. If the client returns in that time, for example on another node, neither the
+/// departure nor the return is reported.
+struct PusherChannelChanges {
+    static let grace: Duration = .seconds(3)
+    /// The maximum number of departures that are held back. Above it, the oldest ones are reported early.
+    static let heldLimit = 100_000
+
+    private let apps: [PusherApp]
+    /// The number of subscriptions of each occupied channel.
+    private var counts: [TopicName: Int] = [:]
+    /// The departures that are held back, with their deadlines.
+    private var held: [PusherWebhookEvent: MonotonicTime] = [:]
+    /// The same in order. An entry is cancelled if `held` no longer has its deadline.
+    private var departures: Deque<(change: Change, due: MonotonicTime)> = []
+    /// The latest counts of large channels, which are reported together at `countsDue`.
+    private var delayedCounts: [TopicName: Change] = [:]
+    private var countsDue = MonotonicTime.zero
+
+    struct Change {
+        var event: PusherWebhookEvent
+        /// The node of the client that caused the change.
+        let node: NodeID
+        /// When the client arrived; nil for a departure.
+        let since: WallTime?
+    }
+
+    init(apps: [PusherApp]) { self.apps = apps }
+
+    /// Returns the changes to report at once.
+    mutating func apply(_ event: PresenceEvent, at now: MonotonicTime) -> [Change] {
+        guard event.key.place.kind == .subscribers || event.isNewUser || event.departedUser != nil else { return [] }
+        for app in apps {
+            guard let channel = app.settings.namespace.channel(of: event.key.place.topic) else { continue }
+            if event.key.place.kind == .subscribers { return countChanged(event, in: channel, of: app, at: now) }
+            return channel.kind == .presence ? userChanged(event, in: channel, of: app, at: now) : []
+        }
+        return []
+    }
+
+    private mutating func userChanged(
+        _ event: PresenceEvent, in channel: PusherChannel, of app: PusherApp, at now: MonotonicTime
+    ) -> [Change] {
+        if let user = event.departedUser, !user.isEmpty {
+            hold(PusherWebhookEvent(.memberRemoved, in: channel, of: app, user: user), causedBy: event, at: now)
+        }
+        guard event.isNewUser, !event.entry.user.isEmpty else { return [] }
+        return arrive(PusherWebhookEvent(.memberAdded, in: channel, of: app, user: event.entry.user), causedBy: event)
+    }
+
+    private mutating func countChanged(
+        _ event: PresenceEvent, in channel: PusherChannel, of app: PusherApp, at now: MonotonicTime
+    ) -> [Change] {
+        let before = counts[channel.topic] ?? 0
+        guard event.count != before else { return [] }
+        counts[channel.topic] = event.count > 0 ? event.count : nil
+        var changes: [Change] = []
+        if before == 0 { changes = arrive(PusherWebhookEvent(.channelOccupied, in: channel, of: app), causedBy: event) }
+        if event.count == 0 {
+            hold(PusherWebhookEvent(.channelVacated, in: channel, of: app), causedBy: event, at: now)
+        }
+        guard app.settings.reportsCounts, channel.kind != .presence else { return changes }
+        var count = Change(
+            event: PusherWebhookEvent(.subscriptionCount, in: channel, of: app), node: event.nodeID, since: nil)
+        count.event.subscriptionCount = event.count
+        let isDelayed = event.count > Occupancy.immediateCountLimit
+        delayedCounts[channel.topic] = isDelayed ? count : nil
+        return isDelayed ? changes : changes + [count]
+    }
+
+    private mutating func arrive(_ arrival: PusherWebhookEvent, causedBy event: PresenceEvent) -> [Change] {
+        if let departure = arrival.opposite, held.removeValue(forKey: departure) != nil { return [] }
+        return [Change(event: arrival, node: event.nodeID, since: event.entry.since)]
+    }
+
+    private mutating func hold(_ departure: PusherWebhookEvent, causedBy event: PresenceEvent, at now: MonotonicTime) {
+        held[departure] = now + Self.grace
+        departures.append((Change(event: departure, node: event.nodeID, since: nil), now + Self.grace))
+    }
+
+    /// Removes and returns the changes whose delay is over.
+    mutating func takeDue(at now: MonotonicTime) -> [Change] {
+        var changes: [Change] = []
+        while let (change, due) = departures.first, due <= now || departures.count > Self.heldLimit {
+            departures.removeFirst()
+            guard held[change.event] == due else { continue }
+            held[change.event] = nil
+            changes.append(change)
+        }
+        guard countsDue <= now else { return changes }
+        defer { (delayedCounts, countsDue) = ([:], now + Occupancy.countDelay) }
+        return changes + delayedCounts.sorted { $0.key < $1.key }.map(\.value)
+    }
+}

@@ -1,0 +1,144 @@
+import DequeModule
+import Model
+
+/// Decides which webhooks a node sends, so that the cluster sends each of them once.
+///
+/// All nodes see the same arrivals and departures. The node that has run longest is the *sender*: it sends them, and
+/// tells the others which ones are done. The others keep each event until then. If the sender stops, the next node
+/// sends what is left. Client events and cache misses are sent by the client's own node.
+package struct PusherWebhooks {
+    private let origin: Origin
+    private let startTime: WallTime
+    private var peers: [Origin] = []
+    private var changes: PusherChannelChanges
+    private var queues: [String: PusherWebhookQueue]
+    /// Events that the sender has not reported as done, by fingerprint.
+    private var standby = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
+    /// Events that the sender reported as done before this node saw them.
+    private var doneEarly = RecentValues<Void>(lifetime: PusherChannelChanges.grace)
+    /// Departures that this node sent because it lost a peer. If the cause was a network partition, this node also
+    /// sends the return, because the sender on the other side never saw these clients leave.
+    private var presumedGone = RecentValues<Void>(lifetime: .seconds(86_400))
+
+    package enum Effect {
+        /// Send a request, and then call ``PusherWebhooks/finish(_:isAccepted:at:into:)``.
+        case post(PusherWebhookRequest)
+        /// Pass these fingerprints to ``PusherWebhooks/peerFinished(_:at:)`` on other nodes.
+        case tell([NodeID], done: [UInt64])
+        case delivered(count: Int)
+        /// Events were given up, because the queue was full or all retries failed.
+        case dropped(count: Int)
+    }
+
+    /// - Parameter apps: the apps that have a webhook.
+    package init(apps: [PusherApp], origin: Origin, at now: WallTime) {
+        self.origin = origin
+        startTime = now
+        changes = PusherChannelChanges(apps: apps)
+        queues = Dictionary(apps.map { ($0.settings.id, PusherWebhookQueue(app: $0)) }) { first, _ in first }
+    }
+
+    /// Whether a request is in flight or about to be sent.
+    package var isBusy: Bool { queues.values.contains(where: \.isBusy) }
+
+    private var isSender: Bool { peers.allSatisfy { (origin.epoch, origin.node) < ($0.epoch, $0.node) } }
+
+    package mutating func peersChanged(_ living: LivingPeers, at now: MonotonicTime, into effects: inout [Effect]) {
+        peers = living.runs
+        guard isSender else { return }
+        for event in standby.takeAll() { enqueue(event, at: now, into: &effects) }
+    }
+
+    package mutating func presenceChanged(
+        _ events: [PresenceEvent], at now: MonotonicTime, into effects: inout [Effect]
+    ) {
+        for event in events {
+            for change in changes.apply(event, at: now) { route(change, at: now, into: &effects) }
+        }
+    }
+
+    /// Queues an event that this node sends itself.
+    package mutating func enqueue(_ event: PusherWebhookEvent, at now: MonotonicTime, into effects: inout [Effect]) {
+        if queues[event.app]?.append(event, at: now) == false { effects.append(.dropped(count: 1)) }
+    }
+
+    private mutating func route(
+        _ change: PusherChannelChanges.Change, at now: MonotonicTime, into effects: inout [Effect]
+    ) {
+        let event = change.event
+        guard queues[event.app]?.app.wants(event.kind) == true else { return }
+        guard let opposite = event.opposite else {
+            if isSender { enqueue(event, at: now, into: &effects) }
+            return
+        }
+        if presumedGone.remove(opposite.fingerprint) || isSender {
+            let isOfLostPeer = change.node != origin.node && !peers.contains { $0.node == change.node }
+            if isOfLostPeer, change.since == nil { presumedGone.insert((), for: event.fingerprint, at: now) }
+            return enqueue(event, at: now, into: &effects)
+        }
+        // A node that starts learns about all clients of its peers. Their arrivals were sent long ago.
+        guard change.since ?? startTime >= startTime, !doneEarly.remove(event.fingerprint) else { return }
+        // Keep only the latest state, so that a takeover never reports an outdated one.
+        _ = standby.remove(opposite.fingerprint)
+        standby.insert(event, for: event.fingerprint, at: now)
+    }
+
+    /// Records that another node has delivered or given up these events.
+    package mutating func peerFinished(_ fingerprints: [UInt64], at now: MonotonicTime) {
+        for fingerprint in fingerprints where !standby.remove(fingerprint) {
+            doneEarly.insert((), for: fingerprint, at: now)
+        }
+    }
+
+    /// Records the outcome of an app's request.
+    package mutating func finish(_ app: String, isAccepted: Bool, at now: MonotonicTime, into effects: inout [Effect]) {
+        guard let events = queues[app]?.finish(isAccepted: isAccepted, at: now), !events.isEmpty else { return }
+        effects.append(isAccepted ? .delivered(count: events.count) : .dropped(count: events.count))
+        let done = events.filter { $0.opposite != nil }.map(\.fingerprint)
+        if !done.isEmpty { effects.append(.tell(peers.map(\.node), done: done)) }
+    }
+
+    /// Does everything that is due, and starts requests. Call it several times a second.
+    package mutating func advance(to now: Now, into effects: inout [Effect]) {
+        for change in changes.takeDue(at: now.monotonic) { route(change, at: now.monotonic, into: &effects) }
+        standby.expire(at: now.monotonic)
+        doneEarly.expire(at: now.monotonic)
+        presumedGone.expire(at: now.monotonic)
+        for app in queues.keys.sorted() {
+            if let request = queues[app]?.nextRequest(from: origin, at: now) { effects.append(.post(request)) }
+        }
+    }
+}
+
+/// Values by fingerprint. A value is forgotten after its lifetime, or after ``limit`` later insertions.
+private struct RecentValues<Value> {
+    static var limit: Int { 100_000 }
+
+    private let lifetime: Duration
+    private var values: [UInt64: (value: Value, expiry: MonotonicTime)] = [:]
+    /// The insertions in order. An entry is outdated if `values` no longer has its expiry.
+    private var order: Deque<(key: UInt64, expiry: MonotonicTime)> = []
+
+    init(lifetime: Duration) { self.lifetime = lifetime }
+
+    mutating func insert(_ value: Value, for key: UInt64, at now: MonotonicTime) {
+        values[key] = (value, now + lifetime)
+        order.append((key, now + lifetime))
+        expire(at: now)
+    }
+
+    /// Returns whether there was a value.
+    mutating func remove(_ key: UInt64) -> Bool { values.removeValue(forKey: key) != nil }
+
+    mutating func expire(at now: MonotonicTime) {
+        while let first = order.first, first.expiry <= now || order.count > Self.limit { _ = takeFirst() }
+    }
+
+    /// Removes and returns all values, oldest first.
+    mutating func takeAll() -> [Value] { (0..<order.count).compactMap { _ in takeFirst() } }
+
+    private mutating func takeFirst() -> Value? {
+        guard let (key, expiry) = order.popFirst(), values[key]?.expiry == expiry else { return nil }
+        return values.removeValue(forKey: key)?.value
+    }
+}

@@ -1,0 +1,33 @@
+/// The id of a session, unique in the cluster. Its text is `PREFIX.NUMBER`.
+///
+/// The first 1.6 million ids of an event loop fit in 15 bytes, so Swift stores them without an allocation.
+package struct SessionName: Equatable, Sendable {
+    /// 56 random bits that the event loop chose at startup.
+    package let prefix: UInt64
+    /// Counts the sessions of the event loop.
+    package let number: UInt64
+
+    package static let prefixes: Range<UInt64> = 0..<1 << 56
+
+    package init(prefix: UInt64, number: UInt64) {
+        precondition(Self.prefixes.contains(prefix), "a session prefix has 56 bits")
+        self.prefix = prefix
+        self.number = number
+    }
+
+    /// Parses ``text``.
+    package init?(_ text: String) {
+        let parts = text.split(separator: ".")
+        guard parts.count == 2, let bytes = base64URLDecode(parts[0].utf8), bytes.count == 7,
+            let number = UInt64(parts[1], radix: 36)
+        else { return nil }
+        self.init(prefix: bytes.reduce(0) { $0 << 8 | UInt64($1) }, number: number)
+    }
+
+    package var text: String { Self.text(ofPrefix: prefix) + String(number, radix: 36) }
+
+    /// The text that all ids with this prefix start with.
+    package static func text(ofPrefix prefix: UInt64) -> String {
+        base64URLEncode(withUnsafeBytes(of: prefix.bigEndian) { Array($0.dropFirst()) }) + "."
+    }
+}

@@ -1,0 +1,145 @@
+import Broker
+import Dialects
+import Foundation
+import Hummingbird
+import HummingbirdCore
+import Model
+
+/// Pusher's HTTP API, below `/apps/ID`.
+struct PusherEndpoint: Sendable {
+    private let rest: RESTEndpoint
+    private let apps: PusherApps
+
+    /// The maximum number of connections in a presence channel whose users can be listed. It is above the number at
+    /// which subscriptions are refused, because clients can join on several nodes at once.
+    private static let listedConnections = 2 * ShardSettings().listedMembersOfUsers
+
+    init(rest: RESTEndpoint) {
+        self.rest = rest
+        apps = PusherApps(rest.settings.pusherApps)
+    }
+
+    func addRoutes(to router: Router<RoostContext>) {
+        router.get("/apps/**") { request, context in await answer(request, context) }
+        router.post("/apps/**") { request, context in await answer(request, context) }
+        router.post("/users/*/terminate_connections") { request, context in await answer(request, context) }
+    }
+
+    private func answer(_ request: HummingbirdCore.Request, _ context: RoostContext) async -> Response {
+        let failure: PusherError
+        do {
+            let signed = try verify(request)
+            if let refusal = signed.app.refusal(given: rest.principal(request)) { throw refusal }
+            let body = try await rest.read(request, of: signed.app.principal(for: []))
+            return .json(.ok, try await perform(try signed.call(body: body), of: signed.app, context))
+        } catch let error as PusherError {
+            failure = error
+        } catch let refusal as Refusal {
+            failure = PusherError(status: refusal.status.code, refusal.sentence)
+        } catch let error as RESTEndpoint.BodyTooLarge {
+            failure = PusherError(status: 413, "the body may have at most \(error.limit) bytes")
+        } catch {
+            failure = PusherError(status: 500, "the request could not be read")
+        }
+        return .json(HTTPResponse.Status(code: failure.status), PusherResponses.error(failure))
+    }
+
+    private func verify(_ request: HummingbirdCore.Request) throws -> PusherSignedRequest {
+        let query = try (request.uri.query ?? "").split(separator: "&").map { item in
+            let parts = item.split(separator: "=", maxSplits: 1, omittingEmptySubsequences: false)
+            return (name: try Self.decode(parts[0]), value: parts.count == 2 ? try Self.decode(parts[1]) : "")
+        }
+        return try PusherSignedRequest(
+            method: request.method.rawValue, path: request.uri.path,
+            segments: try request.uri.path.split(separator: "/").map(Self.decode), query: query, apps: apps,
+            at: rest.settings.clock().wall)
+    }
+
+    /// The maximum length of a path segment or a query parameter, before percent-decoding.
+    private static let partLimit = 1_024
+
+    private static func decode(_ part: Substring) throws -> String {
+        guard part.utf8.count <= partLimit, let text = part.removingPercentEncoding else {
+            throw Refusal.invalidMessage(
+                "each part of the URL must be percent-encoded UTF-8 of at most \(partLimit) bytes")
+        }
+        return text
+    }
+
+    private func perform(_ call: PusherCall, of app: PusherApp, _ context: RoostContext) async throws -> [UInt8] {
+        switch call {
+        case .trigger(let trigger):
+            let principal = app.principal(for: trigger.entries.map(\.channel))
+            try await run(trigger.entries.map { .publish($0.publish) }, as: principal, context)
+            var states = trigger.entries.map { PusherChannelState($0.channel, $0.attributes) }
+            for index in states.indices where !states[index].attributes.isEmpty { try await count(&states[index]) }
+            return trigger.response(states)
+        case .channels(let prefix, let attributes):
+            return PusherResponses.channels(try await channels(of: app, prefix: prefix, attributes, context))
+        case .channel(let channel, let attributes):
+            var state = PusherChannelState(channel, attributes)
+            try await count(&state)
+            let cached = attributes.contains(.cache) ? await cachedEvent(of: channel, app, context) : nil
+            return PusherResponses.channel(state, cached: cached, at: rest.settings.clock().wall)
+        case .users(let channel):
+            let list = try await presence(of: channel.topic, limit: Self.listedConnections)
+            guard list.members.count == list.count else {
+                throw Refusal.unavailable("the channel has more than \(Self.listedConnections) connections")
+            }
+            return PusherResponses.users(list)
+        case .terminate(let user):
+            // The user's name contains the app's id, so the instruction cannot reach another app.
+            let instruction = UserInstruction(user: app.principal(of: user).user, dialect: "Pusher", payload: [])
+            let principal = Principal(user: app.principal(for: []).user, roles: [AccessPolicy.admin])
+            try await run([.instruct(instruction)], as: principal, context)
+            return PusherResponses.empty
+        }
+    }
+
+    /// Runs commands, and throws the first refusal.
+    private func run(_ commands: [Command], as principal: Principal, _ context: RoostContext) async throws {
+        let replies = await rest.front(of: context).perform(commands, as: principal, from: context.address)
+        for case .refused(let refusal) in replies { throw refusal }
+    }
+
+    private func channels(
+        of app: PusherApp, prefix: String, _ attributes: Set<PusherAttribute>, _ context: RoostContext
+    ) async throws -> [PusherChannelState] {
+        // The answer to any presence query comes after all earlier presence events. So the loop's counts then include
+        // every subscription that this node has confirmed.
+        _ = try await presence(of: .audit, limit: 0)
+        var states: [PusherChannelState] = []
+        for (topic, subscriptions) in await rest.front(of: context).occupiedTopics() {
+            guard let channel = app.settings.namespace.channel(of: topic), channel.name.hasPrefix(prefix) else {
+                continue
+            }
+            var state = PusherChannelState(channel, attributes)
+            state.subscriptions = subscriptions
+            if attributes.contains(.userCount) { try await count(&state) }
+            states.append(state)
+        }
+        return states.sorted { $0.channel.name < $1.channel.name }
+    }
+
+    private func count(_ state: inout PusherChannelState) async throws {
+        let list = try await presence(of: state.channel.topic, limit: 0)
+        (state.subscriptions, state.users) = (list.subscribers, list.userCount)
+    }
+
+    private func presence(of topic: TopicName, limit: Int) async throws -> PresenceList {
+        try await withCheckedThrowingContinuation { continuation in
+            rest.services.presence(of: topic, limit: limit) { continuation.resume(with: $0) }
+        }
+    }
+
+    private func cachedEvent(of channel: PusherChannel, _ app: PusherApp, _ context: RoostContext) async -> Record? {
+        guard channel.isCache else { return nil }
+        let principal = app.principal(for: [channel])
+        var search = PusherCacheSearch(channel.topic)
+        while let read = search.nextRead {
+            let reply = await rest.front(of: context).perform(read, as: principal, from: context.address)
+            search.examine(reply, at: rest.settings.clock().wall)
+        }
+        return search.found
+    }
+}

@@ -1,0 +1,115 @@
+import Broker
+import Dialects
+import JSON
+import Model
+import Synchronization
+import Testing
+
+/// The app of the examples in Pusher's documentation.
+private let app: PusherApp = {
+    var settings = PusherApp.Settings(id: "3", key: "278d425bdf160c739803", secret: Array("7ad3773142a6692b25b8".utf8))
+    settings.allowsClientEvents = true
+    settings.webhook = PusherWebhookTarget(address: HostPort(host: "example.com", port: 80), isSecure: false, path: "/")
+    return PusherApp(settings)
+}()
+
+@Suite("A Pusher conversation")
+struct PusherConversationTests {
+    @Test("accepts the documented signature, and then ten client events per second")
+    func limitsClientEvents() {
+        let time = Mutex<Int64>(5_000)
+        var context = ConversationContext(node: "a", cluster: "c") { WallTime(milliseconds: time.withLock { $0 }) }
+        context.pusher = PusherApps([app])
+        let conversation = PusherConversation(context, path: "/app/\(app.settings.key)", query: "protocol=7")
+        let (session, nobody) = (SessionName(prefix: 1234, number: 1234).text, Principal(user: "", roles: []))
+        _ = conversation.steps(for: .opened(session: session, nobody, authenticateWithin: nil), on: nil)
+        func accepted(_ text: String) -> Bool {
+            if case .request = conversation.steps(for: Array(text.utf8)).first { true } else { false }
+        }
+        let auth = "\(app.settings.key):58df8b0c36d6982b82c3ecf6b4662e34fe8c25bba48f5369f135bf843651c3a4"
+        #expect(accepted(#"{"event":"pusher:subscribe","data":{"channel":"private-foobar","auth":"\#(auth)"}}"#))
+        let counts = [5_000, 5_999, 6_000, 1_000].map { (now: Int64) in
+            time.withLock { $0 = now }
+            return (0..<15).count { _ in accepted(#"{"event":"client-a","channel":"private-foobar"}"#) }
+        }
+        #expect(counts == [10, 0, 10, 10])
+    }
+}
+
+@Suite("A node's Pusher webhooks")
+struct PusherWebhookTests {
+    enum Step: Sendable {
+        /// The living peers. This node is 2, and lower numbers have run longer.
+        case peers([UInt64])
+        /// The channel's number of subscriptions changes because of a client of node 1.
+        case count(Int, since: Int64 = 0)
+        case seconds(Int)
+        case receiverIsUp(Bool)
+    }
+
+    static let stories: [(steps: [Step], outcome: [String])] = [
+        ([.count(1), .count(2), .count(0), .seconds(2)], ["channel_occupied"]),
+        ([.count(1), .count(0), .seconds(3)], ["channel_occupied", "channel_vacated"]),
+        // A client that returns in time is not reported.
+        ([.count(1), .count(0), .seconds(2), .count(1), .seconds(9)], ["channel_occupied"]),
+        // Only the oldest node sends. The next one takes over, but not what happened before it started.
+        ([.peers([1, 3]), .count(1), .seconds(9)], []),
+        ([.peers([1, 3]), .count(1), .seconds(9), .peers([3]), .seconds(1)], ["channel_occupied"]),
+        ([.peers([1]), .count(1, since: -1), .peers([]), .seconds(1)], []),
+        // After a partition, the node corrects what it has reported.
+        (
+            [.peers([1]), .count(1, since: -1), .peers([]), .count(0), .seconds(3)]
+                + [.peers([1]), .count(1, since: -1), .seconds(1)],
+            ["channel_vacated", "channel_occupied"]
+        ),
+        ([.receiverIsUp(false), .count(1), .seconds(200), .receiverIsUp(true), .seconds(30)], ["channel_occupied"]),
+        ([.receiverIsUp(false), .count(1), .seconds(331), .receiverIsUp(true), .seconds(60)], ["dropped"]),
+    ]
+
+    private static func origin(_ number: UInt64) -> Origin {
+        Origin(node: NodeID(rawValue: number), epoch: Epoch(rawValue: number))
+    }
+
+    private static func webhooks() -> PusherWebhooks {
+        PusherWebhooks(apps: [app], origin: origin(2), at: WallTime(milliseconds: 0))
+    }
+
+    @Test("reports each change once", arguments: stories)
+    func reports(steps: [Step], expected: [String]) throws {
+        var (webhooks, now, isUp) = (Self.webhooks(), MonotonicTime.zero, true)
+        var (effects, outcome): ([PusherWebhooks.Effect], [String]) = ([], [])
+        let key = PresenceKey(.subscribers, in: try app.settings.namespace.channel("a").topic, connection: "0")
+        func tick() throws {
+            now = now + .seconds(1)
+            webhooks.advance(to: Now(monotonic: now, wall: WallTime(milliseconds: 0)), into: &effects)
+            while let effect = effects.popLast() {
+                if case .dropped = effect { outcome.append("dropped") }
+                guard case .post(let request) = effect else { continue }
+                let events = try JSONView(parsing: request.body)["events"]?.elements() ?? []
+                if isUp { outcome += events.compactMap { $0["name"]?.string } }
+                webhooks.finish(request.app, isAccepted: isUp, at: now, into: &effects)
+            }
+        }
+        for step in steps {
+            switch step {
+            case .peers(let nodes):
+                webhooks.peersChanged(LivingPeers(runs: nodes.map(Self.origin)), at: now, into: &effects)
+            case .count(let count, let since):
+                let entry = PresenceEntry(subscribers: count, since: WallTime(milliseconds: since))
+                let event = PresenceEvent(.updated, key, entry, node: "1", id: NodeID(rawValue: 1), count: count)
+                webhooks.presenceChanged([event], at: now, into: &effects)
+            case .seconds(let seconds): for _ in 0..<seconds { try tick() }
+            case .receiverIsUp(let value): isUp = value
+            }
+        }
+        #expect(outcome == expected)
+    }
+
+    @Test("drops events when the queue is full")
+    func isBounded() throws {
+        var (webhooks, effects) = (Self.webhooks(), [PusherWebhooks.Effect]())
+        let event = PusherWebhookEvent(.cacheMiss, in: try app.settings.namespace.channel("cache-a"), of: app)
+        for _ in 0..<150_000 { webhooks.enqueue(event, at: .zero, into: &effects) }
+        #expect((1..<50_000).contains(effects.count))
+    }
+}
