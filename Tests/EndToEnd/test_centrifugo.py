@@ -167,6 +167,7 @@ async def test_a_responder_on_another_node_answers_an_rpc(nodes, name, protobuf)
     "claims, code",
     [({"secret": "other"}, 3500), ({"algorithm": "none"}, 3500), ({"aud": "other"}, 3500), ({"channel": "a"}, 3500),
      ({"sub": "$centrifugo"}, 3500), ({"nbf": 1e300}, 3500), ({"lifetime": -1}, 109), ({"expire_at": 1}, 109),
+     ({"channels": ["a"], "info": "x" * 2_000}, 3004),
      ({"channels": ["nowhere:a"]}, 102), ({"channels": list("abcdefgh")}, 3505), (None, 3501)],
 )  # fmt: skip
 def test_a_wrong_connection_token_is_refused(nodes, raw, claims, code):

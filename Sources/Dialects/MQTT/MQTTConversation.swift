@@ -38,7 +38,7 @@ package final class MQTTConversation: Dialect {
     package var encoding: EventEncoding { .mqtt(encoder.version) }
 
     /// No text message is allowed. The decoder makes sure that CONNECT comes first.
-    package var authenticationGate: AuthenticationGate? { AuthenticationGate(key: "", allowed: []) }
+    package var authenticationGate: AuthenticationGate? { .open }
 
     package func steps(for text: [UInt8]) -> [DialectStep] {
         [.close(code: 1003, reason: "MQTT needs binary messages")]

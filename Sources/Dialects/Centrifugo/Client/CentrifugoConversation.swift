@@ -195,7 +195,7 @@ package final class CentrifugoConversation: Dialect {
 
     /// Answers `connect` if all server-side subscriptions are ready.
     private func finishConnecting() {
-        guard case .connecting(let id) = stage, subscriptions.connectingCount == 0 else { return }
+        guard case .connecting(let id) = stage, subscriptions.connectingCount == 0, !outbox.isClosed else { return }
         stage = .connected
         let interval = identity.settings.pingInterval
         let fields: [CentrifugoField] = [

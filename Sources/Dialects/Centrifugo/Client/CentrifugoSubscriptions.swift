@@ -68,8 +68,9 @@ struct CentrifugoSubscriptions {
         remove(topic, &outbox)
         if case .command(let id) = subscription.cause { return outbox.fail(error, id: id) }
         if subscription.cause == .connect { connectingCount -= 1 }
-        // Reconnecting is the only way in which a client can retry a server-side subscription.
-        if error.isTemporary { outbox.fail(CentrifugoError(.serverError, error.detail)) }
+        // Reconnecting is the only way in which a client can retry a server-side subscription. One that the
+        // application asked for must not be missing silently.
+        if error.isTemporary || subscription.grant != nil { outbox.fail(CentrifugoError(.serverError, error.detail)) }
     }
 
     /// The field `subs` of the reply to `connect`; nil if there are no subscriptions.
