@@ -10,7 +10,7 @@ import pytest
 from cluster import BINARY, FOLDER, LIMIT, ROOT
 
 BENCH = ROOT / "Tools/lib/bench"
-DISK, MEMORY, LOOP = "roost", "roost, memory topic", "send() loop in C"
+DISK, MEMORY, LOOP, MQTT = "roost", "roost, memory topic", "send() loop in C", "roost, MQTT"
 
 pytestmark = pytest.mark.skipif(not shutil.which("cc"), reason="the reference needs a C compiler (cc)")
 
@@ -43,12 +43,12 @@ def measured(tmp_path_factory):
     ],
 )
 def test_a_load_measures_both_kinds_of_topics_and_the_reference(measured, load):
-    assert measured(*load.split()) == [DISK, MEMORY, LOOP]
+    assert measured(*load.split()) == [DISK, MEMORY, LOOP, MQTT]
 
 
 def test_history_memory_measures_messages_and_then_topics(measured):
     rows = measured("history-memory", "--messages", "450", "--topics", "20", "--seconds", "0.1")
-    assert rows == [DISK, LOOP] + [DISK, MEMORY, LOOP]
+    assert rows == [DISK, LOOP] + [DISK, MEMORY, LOOP, MQTT]
 
 
 def test_a_baseline_runs_the_second_program(measured, tmp_path):
@@ -56,5 +56,5 @@ def test_a_baseline_runs_the_second_program(measured, tmp_path):
     baseline.write_text(f'#!/bin/sh\necho "$1" >>"{calls}"\nexec "{BINARY}" "$@"\n')
     baseline.chmod(0o755)
     rows = measured("storm", "--connections", "2", "--baseline", baseline)
-    assert rows == [DISK, "roost baseline", MEMORY, "roost baseline, memory topic", LOOP]
+    assert rows == [DISK, "roost baseline", MEMORY, "roost baseline, memory topic", LOOP, MQTT]
     assert "serve" in calls.read_text().split()

@@ -9,7 +9,7 @@ import statistics
 import subprocess
 from functools import partial
 
-from servers import BINARY, Mosquitto, Nats, Nchan, Roost, SendLoop
+from servers import BINARY, Mosquitto, Nats, Nchan, Roost, RoostMQTT, SendLoop
 
 #: The load at which latencies are meaningful.
 RATE = "100 subscribers, 200 messages/s"
@@ -137,7 +137,7 @@ def prepare_servers(options, has_deliveries=True):
     candidates.append(SendLoop(server_core))
     if has_deliveries:
         candidates.append(SendLoop(server_core, extra=ENVELOPE))
-    candidates += [Mosquitto(server_core), Nchan(server_core), Nats(server_core)]
+    candidates += [RoostMQTT(server_core), Mosquitto(server_core), Nchan(server_core), Nats(server_core)]
     servers = []
     for server in candidates:
         if options.only and not any(word in server.name for word in options.only.split(",")):

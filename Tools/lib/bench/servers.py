@@ -157,6 +157,17 @@ class Roost(Server):
         ]  # fmt: skip
 
 
+class RoostMQTT(Roost):
+    """Roost with the same clients as mosquitto."""
+
+    publisher = MQTTPublisher
+
+    def __init__(self, core):
+        super().__init__(core, name="roost, MQTT")
+        self.flags = Mosquitto.flags
+        self.has_history = False
+
+
 class SendLoop(Server):
     """The simple send(2) loop in C, which Tools/bench has compiled."""
 
