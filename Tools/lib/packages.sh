@@ -6,6 +6,8 @@ readonly build_packages=(libnanomsg-dev libssl-dev libsqlite3-dev liburing-dev z
 # The packages that the end-to-end tests need. Some tests use a real browser and React.
 readonly test_packages=(python3 python3-venv curl)
 readonly browser_packages=(chromium nodejs node-ws node-react node-react-dom node-typescript esbuild)
+# MQTT clients that the tests run.
+readonly mqtt_packages=(mosquitto-clients node-mqtt)
 # Proxies that run in front of nodes, and OpenSSL to create certificates.
 readonly proxy_packages=(haproxy nginx-light openssl)
 # The packages that test the files of Cluster: Prometheus with promtool, kubectl, container networks, and clean systems.
