@@ -79,6 +79,16 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The first rule that matches the name of a new topic; nil if none matches.
     func rule(for name: TopicName) -> TopicRule? { topicRules.first { $0.filter.matches(name) } }
 
+    /// The owner and the permission mask that a missing topic will get from its rule; nil unless the rule sets both.
+    /// A subscriber that waits for such a topic can be refused at once.
+    func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
+        guard let rule = rule(for: name), let owner = rule.owner, let permission = rule.permission else { return nil }
+        return TopicCreation(
+            name: name, kind: .stream, durability: rule.durability, owner: owner, groups: principal.groups,
+            settings: TopicSettings(permission: permission)
+        ).preview
+    }
+
     /// The reason why `principal` may not perform `action`; nil if it may. Pass nil for `topic` if the topic does not
     /// exist.
     package func refusal(

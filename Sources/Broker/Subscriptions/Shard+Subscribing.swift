@@ -187,7 +187,9 @@ extension Shard {
             return
         }
         if channel.waitsForTopic, action == .read, find(name, &turn) == nil {
-            if let refusal = refusal(of: .read, on: name, to: sessions[sessionIndex].principal) { throw refusal }
+            let principal = sessions[sessionIndex].principal
+            let expected = access.expectedDefinition(of: name, for: principal)
+            if let refusal = access.refusal(of: .read, on: name, expected, for: principal) { throw refusal }
             return
         }
         let topic = try findOrCreate(name, toDo: action, defaults: channel.topicDefaults, sessionIndex, &turn)
