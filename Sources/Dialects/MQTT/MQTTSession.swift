@@ -86,7 +86,8 @@ struct MQTTSession {
             if !delivery.tag.isEmpty, !delivery.isRedelivery { retained.delivered(&turn) }
         case .consumer(.released(let id)): deliveries.release(id, &turn)
         // MQTT cannot end one subscription. After reconnecting, the client learns from SUBACK what it may still read.
-        case .subscriptionEnded(_, let refusal): throw MQTTFailure(refusal)
+        case .subscriptionEnded(let name, let refusal) where subscriptions.isFannedOut(name):
+            throw MQTTFailure(refusal)
         case .figures(let report):
             systemTopics.report(report, uptime: max(.zero, context.clock() - context.node.started), &turn)
         default: break

@@ -37,6 +37,9 @@ struct MQTTSubscriptions {
     /// Whether a packet is unanswered. Later packets wait, so that a client receives what it publishes next.
     var isChanging: Bool { change != nil }
 
+    /// Whether the client has a fan-out subscription to exactly this name.
+    func isFannedOut(_ name: TopicName) -> Bool { fannedOut.contains(TopicFilter(name)) }
+
     mutating func subscribe(_ id: UInt16, _ wanted: [MQTTSubscription], _ turn: inout MQTTTurn) {
         let ids = wanted.map { MQTTSubscription.id(of: $0.text) }
         usesFanOut = usesFanOut && wanted.allSatisfy(\.options.isPlain) && ids.allSatisfy { $0?.group == nil }
