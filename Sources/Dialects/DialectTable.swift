@@ -107,8 +107,11 @@ package enum DialectTable {
         }
     }
 
-    /// Whether a connection's first byte belongs to the protocol that runs directly on TCP, which is MQTT.
-    package static func beginsSocket(_ byte: UInt8) -> Bool { byte >> 4 == MQTTPacket.Kind.connect.rawValue }
+    /// Whether a connection's first bytes belong to the protocol that runs directly on TCP, which is MQTT. An HTTP
+    /// request begins with text, and MQTT with a binary header of two bytes.
+    package static func beginsSocket(_ bytes: some Collection<UInt8>) -> Bool {
+        bytes.prefix(2).contains { !(0x20..<0x7F).contains($0) && !"\r\n".utf8.contains($0) }
+    }
 
     /// Creates the conversation for plain TCP. With a refusal, it only tells the client why it is not admitted.
     package static func socket(_ context: ConversationContext, refusal: Refusal?) -> any Dialect {

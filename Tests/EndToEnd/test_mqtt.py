@@ -279,9 +279,10 @@ def test_a_rule_closes_a_topic_before_it_exists(tmp_path):
         assert codes == [0x80, 0, 0x80, 2]
 
 
-def test_a_stranger_cannot_send_a_large_packet(login_node):
+@pytest.mark.parametrize("sent", [packet(0x10, bytes(30_000))[:10], Packets().publish("a", b"")], ids=["large", "other"])
+def test_a_stranger_can_send_only_a_small_connect(login_node, sent):
     with socket.create_connection(address(login_node), LIMIT) as wire:
-        wire.sendall(packet(0x10, bytes(30_000))[:10])
+        wire.sendall(sent)
         assert wire.recv(1) == b""
 
 

@@ -7,7 +7,7 @@ import WebSocket
 /// WebSocket upgrades and event streams are accepted here, without creating any HTTP handlers. Everything else,
 /// including invalid requests, goes unchanged to an ``HTTPRelay``, which also handles later upgrades.
 ///
-/// MQTT is recognized by its first byte, with which no HTTP request can begin.
+/// MQTT is recognized by its first bytes, with which no HTTP request can begin.
 final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundOut = ByteBuffer
@@ -63,7 +63,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
         let endsLine = bytes.readableBytesView.contains(0x0A)
         received.writeBuffer(&bytes)
         guard !isDecided, let loop = front.confined else { return }
-        if let first = received.readableBytesView.first, !servesHTTP || DialectTable.beginsSocket(first) {
+        if !servesHTTP || DialectTable.beginsSocket(received.readableBytesView) {
             isDecided = true
             let negotiator = UpgradeNegotiator(loop: loop, shared: shared, channel: context.channel, isSecure: isSecure)
             return replace(context) { try $0.addHandler(negotiator.acceptSocket()) }
