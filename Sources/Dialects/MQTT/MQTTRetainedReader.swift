@@ -9,9 +9,10 @@ struct MQTTRetainedReader {
     private static let waitingLimit = 10_000
 
     private var waiting = Deque<(subscription: MQTTSubscriptions.Granted, after: TopicName?)>()
-    /// The subscription whose page is being read; nil if it has ended in the meantime.
+    /// The subscription whose page is being read; nil if no read is running.
     private var current: MQTTSubscriptions.Granted?
-    private var isReading = false
+    /// The waiting and current subscriptions that have not been cancelled.
+    private var wanted: Set<ConsumerSubscription.ID> = []
     /// How many messages wait for room in the consumer's window.
     private var enqueued = 0
 
@@ -20,18 +21,15 @@ struct MQTTRetainedReader {
             throw MQTTFailure(.quotaExceeded, "at most \(Self.waitingLimit) subscriptions may await retained messages")
         }
         waiting.append((subscription, nil))
+        wanted.insert(subscription.id)
         readNext(&turn)
     }
 
-    mutating func cancel(_ ids: Set<ConsumerSubscription.ID>) {
-        waiting.removeAll { ids.contains($0.subscription.id) }
-        if let id = current?.id, ids.contains(id) { current = nil }
-    }
+    mutating func cancel(_ id: ConsumerSubscription.ID) { wanted.remove(id) }
 
     mutating func send(_ page: RetainedPage, at now: WallTime, _ turn: inout MQTTTurn) {
-        isReading = false
         defer { readNext(&turn) }
-        guard let subscription = current else { return }
+        guard let subscription = current.take(), wanted.contains(subscription.id) else { return }
         if let next = page.next { waiting.prepend((subscription, next)) }
         for retained in page.messages {
             if !subscription.usesFanOut {
@@ -53,8 +51,11 @@ struct MQTTRetainedReader {
     }
 
     private mutating func readNext(_ turn: inout MQTTTurn) {
-        guard !isReading, enqueued == 0, let next = waiting.popFirst() else { return }
-        (current, isReading) = (next.subscription, true)
-        turn.request(.retained(next.subscription.id.filter, after: next.after), for: .retained)
+        while current == nil, enqueued == 0 {
+            guard let next = waiting.popFirst() else { return wanted.removeAll() }
+            guard wanted.contains(next.subscription.id) else { continue }
+            current = next.subscription
+            turn.request(.retained(next.subscription.id.filter, after: next.after), for: .retained)
+        }
     }
 }

@@ -46,9 +46,10 @@ struct MQTTSession {
         case .subscribe(let id, let wanted): subscriptions.subscribe(id, wanted, &turn)
         case .unsubscribe(let id, let filters):
             let ids = filters.map(MQTTSubscription.id(of:))
-            let unshared = ids.compactMap { $0?.group == nil ? $0 : nil }
-            retained.cancel(Set(unshared))
-            for id in unshared { systemTopics.unsubscribe(id.filter) }
+            for case let id? in ids where id.group == nil {
+                retained.cancel(id)
+                systemTopics.unsubscribe(id.filter)
+            }
             subscriptions.unsubscribe(id, ids, &turn)
         }
     }
