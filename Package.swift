@@ -14,6 +14,12 @@ let staticRuntime = [
     "-l_FoundationICU", "-l_FoundationCShims", "-l_FoundationCollections", "-ldispatch", "-lBlocksRuntime",
 ]
 
+/// Without optimization, Swift 6.3 can free the frame of a `_read` accessor, and then release a field of the yielded
+/// value. This disables the compiler pass that causes it. Every target with such accessors needs it.
+let safeReadAccessors: [SwiftSetting] = [
+    .unsafeFlags(["-Xfrontend", "-disable-large-loadable-types-reg2mem"], .when(configuration: .debug))
+]
+
 let package = Package(
     name: "roost",
     products: [
@@ -47,8 +53,8 @@ let package = Package(
         .target(
             name: "Journal",
             dependencies: ["Model", deque, .product(name: "OrderedCollections", package: "swift-collections")]),
-        .target(name: "Clustering", dependencies: ["Model", deque]),
-        .target(name: "Broker", dependencies: ["JSON", "Model", deque]),
+        .target(name: "Clustering", dependencies: ["Model", deque], swiftSettings: safeReadAccessors),
+        .target(name: "Broker", dependencies: ["JSON", "Model", deque], swiftSettings: safeReadAccessors),
         .target(name: "Dialects", dependencies: ["Broker", "JSON", "Model", deque]),
 
         // The Swift client, which the `roost` command also uses. Other packages depend on it, so neither it nor its
