@@ -25,8 +25,8 @@ data: /var/lib/roost
 
 # The ports for MQTT. By default, they are 1883 and 8883 on the hosts of listen and tls-listen. "off" disables a port.
 #mqtt:
-#  listen: 0.0.0.0:1883
-#  tls-listen: 0.0.0.0:8883
+#  listen: 127.0.0.1:1883
+#  tls-listen: "off"
 #  session-expiry-seconds: 604800
 #  keep-alive-seconds: 60
 
