@@ -193,6 +193,22 @@ def test_a_session_moves_to_another_node_with_its_unfinished_deliveries(three, t
     assert not Client(three[0], topic).present and not resume(three[0], topic).present
 
 
+def test_connack_states_what_the_node_has_chosen(node):
+    client = Client(node, clean=False, keep_alive=120, properties=seconds(0x11, 2**32 - 1))
+    assert client.connack.endswith(seconds(0x11, 604_800) + b"\x13\0\x3c")
+    assigned = client.connack[:-8].rpartition(b"\x12\0")[2][1:]
+    assert resume(node, assigned).present
+
+
+def test_disconnect_can_end_a_session_but_not_make_it_last(node, topic):
+    client = resume(node, topic)
+    client.send(packet(DISCONNECT, b"\0\5" + seconds(0x11, 0)))
+    client.await_close()
+    client = Client(node, topic, clean=False)
+    client.send(packet(DISCONNECT, b"\0\5" + LASTING))
+    assert (client.present, client.expect(DISCONNECT)) == (0, b"\x82")
+
+
 def test_a_subscription_lasts_even_if_the_client_leaves_before_suback(node, topic):
     watcher, client = subscriber(node, topic + "/left"), resume(node, topic, will=Will(topic + "/left"))
     client.send(client.packets.subscribe(topic + "/+/+", 2), packet(DISCONNECT, b"\x04"))
