@@ -114,6 +114,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         var bytes = unwrapInboundIn(data)
         switch stage {
         case .relaying:
+            // The buffer never becomes empty if every read ends inside a request head.
+            held.discardReadBytes()
             held.writeBuffer(&bytes)
             relay()
         case .upgradeWaiting: held.writeBuffer(&bytes)

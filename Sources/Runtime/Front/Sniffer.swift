@@ -61,8 +61,9 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
         // A request head ends with a line break, so parse only when a line break arrives. Otherwise a slow client would
         // cause a full parse every few bytes.
         let endsLine = bytes.readableBytesView.contains(0x0A)
-        received.writeBuffer(&bytes)
+        // A refused client can keep sending while TLS shuts down. That input is dropped.
         guard !isDecided, let loop = front.confined else { return }
+        received.writeBuffer(&bytes)
         if !servesHTTP || DialectTable.beginsSocket(received.readableBytesView) {
             isDecided = true
             let negotiator = UpgradeNegotiator(loop: loop, shared: shared, channel: context.channel, isSecure: isSecure)

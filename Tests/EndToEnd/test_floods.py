@@ -1,0 +1,65 @@
+"""One client floods a node, or does not read. Memory must stay bounded, and other clients must still be served."""
+
+import contextlib
+import itertools
+import json
+import socket
+
+import pytest
+
+from bystanders import MEBIBYTE, memory
+from certificates import needs_openssl
+from cluster import LIMIT, Cluster, eventually
+from live import Refused, connect
+from test_tls import Secure
+from tokens import auth_flags, token
+from wire import Wire, masked
+
+ANN, EVE, ROOT = token("ann", ["user"]), token("eve", ["user"]), token("root", ["admin"])
+LARGE = "x" * 1_000_000
+
+
+@pytest.fixture
+def node(tmp_path):
+    """A new node for each test, because reused memory would hide growth. All clients share one event loop."""
+    configuration = 'loops: 1\nroles:\n  worker: {read: ["$schedules"], consume: ["$schedules"]}\n'
+    with Cluster(1, *auth_flags(tmp_path, configuration), token=ROOT) as cluster:
+        yield cluster[0]
+
+
+def dial(address):
+    host, port = address.split(":")
+    return socket.create_connection((host, int(port)), LIMIT)
+
+
+def test_pipelined_requests_are_not_kept_in_memory(node):
+    request = b"POST /nowhere HTTP/1.1\r\nHost: localhost\r\nContent-Length: 20000\r\n\r\n" + bytes(20_000)
+    with dial(node.front) as client:
+
+        def exchange(count):
+            for _ in range(count):
+                client.sendall(request[5:] + request[:5])  # always ends inside the next head
+                response = b""
+                while not response.endswith(b"}"):
+                    response += client.recv(4_096) or pytest.fail("the node has closed the connection")
+
+        client.sendall(request[:5])
+        exchange(10)
+        before = memory(node)
+        exchange(1_000)
+        assert memory(node) - before < 10 * MEBIBYTE
+
+
+@needs_openssl
+def test_input_after_a_refusal_is_dropped_while_tls_shuts_down(tmp_path):
+    secure = Secure(tmp_path, *auth_flags(tmp_path))
+    secure.node.token = ROOT
+    context = secure.authority.context()
+    with secure.cluster, context.wrap_socket(dial(secure.address), server_hostname="127.0.0.1") as client:
+        client.sendall(b"GET /events HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert client.recv(12) == b"HTTP/1.1 401"
+        before = memory(secure.node)
+        with contextlib.suppress(OSError):
+            for _ in range(64):
+                client.sendall(bytes(MEBIBYTE))
+                assert memory(secure.node) - before < 16 * MEBIBYTE
