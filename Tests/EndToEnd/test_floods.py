@@ -63,3 +63,31 @@ def test_input_after_a_refusal_is_dropped_while_tls_shuts_down(tmp_path):
             for _ in range(64):
                 client.sendall(bytes(MEBIBYTE))
                 assert memory(secure.node) - before < 16 * MEBIBYTE
+
+
+def send_together(wire, messages):
+    wire.socket.sendall(b"".join(masked(0x81, json.dumps(message).encode()) for message in messages))
+
+
+def frames(wire):
+    while True:
+        yield from map(json.loads, wire.receive(MEBIBYTE))
+
+
+def create_rooms(node, count):
+    with contextlib.closing(Wire(node, token=ANN)) as wire:
+        for number in range(1, count + 1):
+            wire.say("create-topic", topicName=f"rooms/{number}", id=number)
+        wire.answer(count)
+
+
+def test_sockets_are_served_between_the_turns_of_wildcard_subscriptions(node):
+    create_rooms(node, 1_000)
+    with contextlib.closing(Wire(node, "/ws", token=EVE)) as wire:
+        # Each change of the event types subscribes to all topics again.
+        changes = [{"type": "subscribe", "data": {"events": [str(number)]}} for number in range(100)]
+        send_together(wire, [{"type": "batch", "data": {"messages": changes}}])
+        types = (frame["type"] for frame in frames(wire))
+        assert next(types) == "subscribed"
+        send_together(wire, [{"type": "ping"}])
+        assert "pong" in itertools.islice(types, 99)

@@ -50,6 +50,7 @@ package final class FrontLoop {
     private var generations: [UInt32] = []
     private var freeIndexes: [UInt32] = []
     private var turn = DeliveryTurn()
+    let pause: LoopPause
     /// Whether the next delivery from the mailbox is already scheduled.
     private var isDeliveryDue = false
     /// Answers from the log that the shard has not seen yet. Each session has only a few reads at a time.
@@ -96,6 +97,7 @@ package final class FrontLoop {
         self.authentication = authentication
         self.exchange = exchange
         sendRing = settings.sendBatching.wantsRing ? SendRing() : nil
+        pause = LoopPause(on: eventLoop)
         compressor = FrameCompressor(threshold: settings.compressionThreshold)
         ledger = start.ledger
         shard = Shard(
@@ -215,7 +217,7 @@ package final class FrontLoop {
         guard hasMore || isOver, !isDeliveryDue else { return }
         isDeliveryDue = true
         if isOver {
-            eventLoop.assumeIsolated().scheduleTask(in: DeliveryTurn.pause.timeAmount) { self.continueDelivery() }
+            pause.then { self.continueDelivery() }
         } else {
             eventLoop.assumeIsolated().execute { self.continueDelivery() }
         }
@@ -270,7 +272,7 @@ package final class FrontLoop {
             executeEffects()
             guard turn.end(at: settings.clock().monotonic) else { continue }
             arePagesDue = true
-            eventLoop.assumeIsolated().scheduleTask(in: DeliveryTurn.pause.timeAmount) { self.processPages() }
+            pause.then { self.processPages() }
             return
         }
     }
@@ -411,6 +413,12 @@ package final class FrontLoop {
         wakeUp = nil
         shard.advance(to: settings.clock(), into: &effects)
         executeEffects()
+        guard shard.nextDeadline <= settings.clock().monotonic + DeliveryTurn.pause else { return }
+        // More work is due, and its timer would fire before the loop polls its sockets. No deadline is earlier than
+        // zero, so nothing sets another timer during the pause.
+        wakeUp?.timer.cancel()
+        wakeUp?.at = .zero
+        pause.then { if !self.isStopping { self.advance() } }
     }
 
     /// Starts the pings. Each tick pings a thirtieth of the connections, to spread the work.
