@@ -91,3 +91,62 @@ def test_sockets_are_served_between_the_turns_of_wildcard_subscriptions(node):
         assert next(types) == "subscribed"
         send_together(wire, [{"type": "ping"}])
         assert "pong" in itertools.islice(types, 99)
+
+
+def test_a_message_is_encoded_for_many_subscriptions_only_as_the_client_reads(node, connect_client):
+    publisher = connect_client(node, ANN)
+    publisher.create("news")
+    with contextlib.closing(Wire(node, "/api/v1/stream", buffer=65_536, token=EVE)) as wire:
+        send_together(wire, [{"type": "subscribe", "id": each, "payload": {"topic": "news"}} for each in range(50)])
+        received = frames(wire)
+        assert [next(received)["payload"]["status"] for _ in range(50)] == ["subscribed"] * 50
+        publisher.publish("news", LARGE)
+        publisher.publish("news", "next")
+        assert node.metric("roost_bytes_sent_total") < 16 * MEBIBYTE
+        send_together(wire, [{"type": "ping"}])
+        offsets = {each: [] for each in range(50)}
+        for frame in itertools.islice(received, 101):
+            if frame["type"] == "pong":
+                assert all(offsets.values()), "the reply overtook a message"
+            else:
+                offsets[frame["id"]].append(frame["payload"]["offset"])
+        assert list(offsets.values()) == [[1, 2]] * 50
+
+
+def test_a_burst_is_encoded_for_a_filtered_subscription_only_as_the_client_reads(node, connect_client):
+    publisher = connect_client(node, ANN)
+    publisher.create("news")
+    with contextlib.closing(Wire(node, buffer=65_536, token=EVE)) as wire:
+        wire.say("subscribe", topicName="news", filters={"EventType": "new-message"}, id=1)
+        wire.answer(1)
+        publisher.ask_for(24, "publish", topicName=["news"] * 24, message=LARGE)
+        assert node.metric("roost_bytes_sent_total") < 16 * MEBIBYTE
+        publisher.publish("news", "next")
+        assert [frame["offset"] for frame in itertools.islice(frames(wire), 25)] == list(range(1, 26))
+
+
+def test_an_event_stream_holds_back_little_output_while_it_subscribes(node, connect_client):
+    create_rooms(node, 1_000)
+    publisher = connect_client(node, ANN)
+    publisher.create("news")
+    publisher.ask_for(24, "publish", topicName=["news"] * 24, message=LARGE)
+    wildcards = ",".join(f"%2B/{number}" for number in range(1, 100))
+    with dial(node.front) as client:
+        target = f"/events?token={EVE}&since=beginning&topics=news,{wildcards}"
+        client.sendall(f"GET {target} HTTP/1.1\r\nHost: localhost\r\n\r\n".encode())
+        assert client.recv(12) == b"HTTP/1.1 200"
+        assert node.metric("roost_bytes_sent_total") < 16 * MEBIBYTE
+
+
+def test_a_client_that_does_not_read_presence_events_is_disconnected(node):
+    create_rooms(node, 1)
+    with contextlib.closing(Wire(node, buffer=4_096, token=EVE)) as slow:
+        with contextlib.closing(Wire(node, token=ANN)) as busy:
+            for wire in (slow, busy):
+                wire.say("subscribe", topicName="rooms/1", presence=True, id="join")
+                wire.answer("join")
+            for number in range(1, 12_001):
+                busy.say("set-presence", topicName="rooms/1", state=f"{number:1000}", id=number)
+                if number % 100 == 0:
+                    busy.answer(number)
+            assert [each["user"] for each in node.get("/api/v1/connections")["data"]["connections"]] == ["ann"]

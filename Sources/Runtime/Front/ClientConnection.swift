@@ -19,6 +19,10 @@ class ClientConnection: ChannelInboundHandler {
     /// The client's address, if known.
     let address: NetworkAddress?
     var outbound = Outbound(descriptor: nil)
+    /// Output that waits behind `outbound`. The connection stays congested until all of it is written.
+    var backlog: Backlog?
+    /// The number of presence and typing events written since the connection became congested.
+    var unreadPresenceEvents = 0
     var stage = Stage.open
     /// How many messages per second the client sends.
     var messageRate: MessageRate
@@ -121,6 +125,7 @@ class ClientConnection: ChannelInboundHandler {
         stage = .closed
         self.context = nil
         _ = outbound.takeAll()
+        backlog = nil
         for branch in branchConnections { loop.closed(branch) }
         if let connection {
             submitDialectRequests(dialect.finalRequests().map { (connection, $0) })
@@ -140,6 +145,8 @@ class ClientConnection: ChannelInboundHandler {
 
     func channelWritabilityChanged(context: ChannelHandlerContext) {
         guard let connection, stage == .open, context.channel.isWritable == isCongested else { return }
+        guard backlog == nil else { return resumeBacklog() }
+        unreadPresenceEvents = 0
         isCongested = !context.channel.isWritable
         if isCongested {
             loop.congested(connection)

@@ -200,6 +200,7 @@ class DuplexConnection: ClientConnection {
 
     /// Writes the dialect's last message, if it has one. Call it just before closing.
     func writeLastMessage(code: UInt16, _ reason: String) {
+        discardBacklog()
         if let message = dialect.lastMessage(beforeClosingWith: code, reason: reason) { write(frame(.binary, message)) }
     }
 

@@ -70,6 +70,15 @@ extension FrontLoop {
 
     private func notify(_ notice: Notice, _ connection: ConnectionID) {
         switch owner(connection) {
+        case .client(let client), .branch(let client as ClientConnection, _):
+            if client.admit(notice, for: connection) { write(notice, to: connection) }
+        case .httpCall, nil: break
+        }
+    }
+
+    /// Encodes and writes a notice, even if the client is congested.
+    func write(_ notice: Notice, to connection: ConnectionID) {
+        switch owner(connection) {
         case .client(let client): client.notify(notice)
         case .branch(let client, let branch): client.notify(notice, on: branch)
         case .httpCall, nil: break

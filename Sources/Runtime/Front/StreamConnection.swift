@@ -153,6 +153,7 @@ final class StreamConnection: ClientConnection {
     override func close(code: UInt16, _ reason: String) {
         guard stage == .open else { return }
         recordEnd(withCode: code, reason)
+        discardBacklog()
         start()
         write(ByteBuffer(bytes: stream.closeEvent(code: code, reason: reason)))
         end()

@@ -273,6 +273,7 @@ final class WebSocketConnection: DuplexConnection {
     private func peerClosed(_ code: CloseCode?) {
         guard context != nil else { return }
         recordEnd(because: "the client closed it\(code.map { " with \($0.rawValue)" } ?? "")")
+        discardBacklog()
         if stage == .open { writeClose(code, "") }
         // The channel may still have unsent output. Give it up to `closeTimeout` to finish.
         closeAfterWrites()

@@ -14,10 +14,13 @@ extension ClientConnection {
     /// Queues bytes that contain `frames` frames. The buffer may be shared with other connections.
     func enqueue(_ bytes: ByteBuffer, frames: Int = 1) {
         guard stage == .open, let connection, context != nil else { return }
+        if let backlog, !backlog.isWriting { return backlog.append(bytes, frames: frames) }
         count(bytes.readableBytes, frames)
         if outbound.queue.isEmpty { loop.stopDirectSend(connection) }
         outbound.queue.append(bytes)
         outbound.queuedBytes += bytes.readableBytes
+        // Held output never congests the connection, so nothing else would limit it.
+        if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
         if outbound.isFull { sendQueue() } else { needsFlush() }
     }
 
@@ -104,7 +107,7 @@ extension ClientConnection {
     /// Allows direct sends to the socket again, if no other output is pending.
     private func allowDirectSend() {
         guard let connection, let descriptor = outbound.descriptor, stage == .open, outbound.isDirect,
-            outbound.queue.isEmpty
+            outbound.queue.isEmpty, backlog == nil
         else { return }
         loop.allowDirectSend(connection, descriptor)
     }

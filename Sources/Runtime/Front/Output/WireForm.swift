@@ -95,7 +95,8 @@ extension FrontLoop {
     ) {
         let text = bytes(of: item, encoding)
         for (index, connection) in members.connections.enumerated() where members.forms[index] == form {
-            if let stream = client(connection) as? StreamConnection { stream.write(item, sharing: text) }
+            guard let stream = client(connection) as? StreamConnection else { continue }
+            if stream.admit(.event(item), for: connection) { stream.write(item, sharing: text) }
         }
     }
 
@@ -106,6 +107,7 @@ extension FrontLoop {
             guard case .branch(let client, let branch) = owner(connection), let form = client.form(of: branch) else {
                 continue
             }
+            guard client.admit(.event(item), for: connection) else { continue }
             let place = BranchFrame(form: form, window: client.window)
             if let frame = frames[place] {
                 client.enqueue(frame)

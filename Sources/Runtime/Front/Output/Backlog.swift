@@ -1,0 +1,90 @@
+import Broker
+import DequeModule
+import NIOCore
+
+/// Output that waits until a congested client has read what is already queued.
+///
+/// The shard stops delivering to a congested client, but by then it may have emitted a whole slice of messages. Some
+/// are encoded for each subscription, which could take gigabytes. Here they wait unencoded and share their payloads.
+/// The backlog is bounded by that slice, and by the limits on unread replies and presence events.
+final class Backlog {
+    /// A backlog starts when more bytes than this are queued for a client: 2 MiB.
+    static let threshold = 2 << 20
+    /// How many bytes are written before the loop serves other clients: 256 KiB, or one message.
+    fileprivate static let bytesPerTurn: UInt64 = 262_144
+
+    fileprivate enum Entry {
+        case notice(Notice, session: ConnectionID)
+        case bytes(ByteBuffer, frames: Int)
+    }
+
+    fileprivate var entries = Deque<Entry>()
+    fileprivate var isScheduled = false
+    /// Whether the backlog itself is being written. That output goes to the socket.
+    fileprivate(set) var isWriting = false
+
+    /// Adds encoded output, which must not overtake the waiting messages.
+    func append(_ bytes: ByteBuffer, frames: Int) { entries.append(.bytes(bytes, frames: frames)) }
+}
+
+extension ClientConnection {
+    /// How many presence and typing events a congested client can get before it is disconnected. These events are not
+    /// in the log, so the client cannot catch up on them later.
+    private static let unreadPresenceLimit = 4_096
+
+    /// Whether the caller may write a notice now. If not, the notice is in the backlog or the connection is closing.
+    ///
+    /// - Parameter session: the connection's own session, or that of a branch.
+    func admit(_ notice: Notice, for session: ConnectionID) -> Bool {
+        guard stage == .open else { return false }
+        guard isCongested, let connection else { return true }
+        switch notice {
+        case .event, .gap, .cursor, .subscriptionEnded:
+            guard backlog != nil || queuedBytes > Backlog.threshold else { return true }
+            if backlog == nil { backlog = Backlog() }
+            loop.excludeFromBatch(connection)
+            backlog?.entries.append(.notice(notice, session: session))
+            return false
+        case .presence, .presenceCount, .typing:
+            unreadPresenceEvents += 1
+            guard unreadPresenceEvents > Self.unreadPresenceLimit else { return true }
+            close(code: 1008, "too slow: more than \(Self.unreadPresenceLimit) presence events are unread")
+            return false
+        default: return true
+        }
+    }
+
+    /// Schedules the next part of the backlog for writing.
+    func resumeBacklog() {
+        guard let backlog, !backlog.isScheduled else { return }
+        backlog.isScheduled = true
+        loop.pause.then { self.writeBacklog() }
+    }
+
+    /// Drops the backlog, so that a closing connection can write its last frames. The client resumes from its cursor.
+    func discardBacklog() {
+        guard backlog != nil, let connection else { return }
+        // Drop the frames of the shared batch too: they would move the cursor past the dropped messages.
+        loop.excludeFromBatch(connection)
+        backlog = nil
+    }
+
+    private func writeBacklog() {
+        guard let backlog, let connection, let context else { return }
+        loop.deferringEffects {
+            loop.excludeFromBatch(connection)
+            let end = loop.counters[.bytesSent] + Backlog.bytesPerTurn
+            backlog.isWriting = true
+            while stage == .open, loop.counters[.bytesSent] < end, let entry = backlog.entries.popFirst() {
+                switch entry {
+                case .notice(let notice, let session): loop.write(notice, to: session)
+                case .bytes(let bytes, let frames): enqueue(bytes, frames: frames)
+                }
+            }
+            backlog.isWriting = false
+        }
+        backlog.isScheduled = false
+        if backlog.entries.isEmpty { self.backlog = nil }
+        channelWritabilityChanged(context: context)
+    }
+}
