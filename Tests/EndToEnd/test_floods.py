@@ -150,3 +150,16 @@ def test_a_client_that_does_not_read_presence_events_is_disconnected(node):
                 if number % 100 == 0:
                     busy.answer(number)
             assert [each["user"] for each in node.get("/api/v1/connections")["data"]["connections"]] == ["ann"]
+
+
+def test_only_the_start_of_a_large_burst_is_compressed(node, connect_client):
+    client = connect_client(node, ANN)
+    client.create("news")
+    client.subscribe("news")
+    client.ask_for(12, "publish", topicName=["news"] * 12, message=LARGE)
+    assert [event["data"] for event in client.take(12)] == [LARGE] * 12
+    compressed = node.metric("roost_compression_bytes_before_total")
+    assert compressed < 6 * MEBIBYTE
+    client.publish("news", LARGE)
+    client.event()
+    assert node.metric("roost_compression_bytes_before_total") > compressed + len(LARGE)

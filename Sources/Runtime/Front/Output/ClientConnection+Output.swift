@@ -21,7 +21,9 @@ extension ClientConnection {
         outbound.queuedBytes += bytes.readableBytes
         // Held output never congests the connection, so nothing else would limit it.
         if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
-        if outbound.isFull { sendQueue() } else { needsFlush() }
+        if outbound.isFull { sendQueue() }
+        // Even with nothing left to send, the flush renews the budget of the compressor.
+        needsFlush()
     }
 
     /// Queues the rest of a shared buffer after a direct `send` accepted only `count` bytes.

@@ -3,6 +3,12 @@ import WebSocket
 
 /// Creates the WebSocket frames of one loop, compressed if this was negotiated and saves bytes. Confined to its loop.
 struct FrameCompressor: ~Copyable {
+    /// How many bytes a loop compresses between two flushes: 4 MiB, which can take 0.2 s. Further messages are sent
+    /// uncompressed (RFC 7692 §6), so that a burst does not block the loop.
+    private static let bytesPerTick = 4 << 20
+
+    /// The bytes compressed since the last flush.
+    private var spentBytes = 0
     /// Messages with fewer bytes are not compressed.
     private let threshold: Int
     private var standard = Deflater(window: .standard)
@@ -12,12 +18,17 @@ struct FrameCompressor: ~Copyable {
         self.threshold = threshold
     }
 
+    mutating func endTick() { spentBytes = 0 }
+
     /// Creates a final, unmasked text or binary frame. `window` is the negotiated compression window; nil for no
     /// compression.
     mutating func frame(
         _ opcode: Opcode, _ message: [UInt8], window: DeflateWindow?, counting counters: inout FrontCounters
     ) -> ByteBuffer {
-        guard let window, message.count >= threshold else { return whole(opcode, message, isCompressed: false) }
+        guard let window, message.count >= threshold, spentBytes < Self.bytesPerTick else {
+            return whole(opcode, message, isCompressed: false)
+        }
+        spentBytes += message.count
         let compressed =
             switch window {
             case .standard: standard.compress(message)

@@ -84,6 +84,7 @@ extension FrontLoop {
     /// Sends everything that was written in this tick.
     private func flush() {
         isFlushScheduled = false
+        compressor.endTick()
         // Defer effects until everything is sent. A write to one connection can trigger output to another, such as an
         // ack. That output could otherwise land in the middle of a partly sent frame.
         deferringEffects {
