@@ -163,3 +163,13 @@ def test_only_the_start_of_a_large_burst_is_compressed(node, connect_client):
     client.publish("news", LARGE)
     client.event()
     assert node.metric("roost_compression_bytes_before_total") > compressed + len(LARGE)
+
+
+def test_only_admins_can_take_schedule_reports_through_a_group(node, connect_client):
+    node.call("POST", "/api/v1/schedules", {"name": "private", "interval": 1_000, "query": {"sql": "SELECT 1"}}, ANN)
+    eventually("the first report", lambda: node.call("GET", "/api/v1/topics/$schedules")[0] == 200)
+    worker = connect_client(node, token("eve", ["worker"]))
+    with pytest.raises(Refused, match="no permission to consume"):
+        worker.subscribe("$schedules", group="all")
+    worker.subscribe("$schedules")
+    connect_client(node, ROOT).subscribe("$schedules", group="all")
