@@ -173,3 +173,18 @@ def test_only_admins_can_take_schedule_reports_through_a_group(node, connect_cli
         worker.subscribe("$schedules", group="all")
     worker.subscribe("$schedules")
     connect_client(node, ROOT).subscribe("$schedules", group="all")
+
+
+def test_one_user_cannot_take_all_room_for_requests(node, connect_client):
+    responder, eve = connect_client(node, ANN), connect_client(node, EVE)
+    responder.create("slow")
+    responder.create("nobody")
+    responder.subscribe("slow", respond=True)
+    request = {"topicName": ["slow"] * 4, "message": "x" * (MEBIBYTE - 2), "timeout": 300_000}
+    for _ in range(16):
+        eve.send({"method": "request", "attributes": request})
+        assert [responder.other()["type"] for _ in range(4)] == ["request"] * 4
+    for client, code in ((eve, "RATE_LIMIT_EXCEEDED"), (responder, "NO_RESPONDER")):
+        with pytest.raises(Refused) as refusal:
+            client.ask("request", topicName="nobody", message=1)
+        assert refusal.value.code == code

@@ -13,8 +13,7 @@ package struct RequestRouter {
     private let place: ShardLocation
     /// The pending requests of this loop's clients.
     private var requests: [UInt64: PendingRequest] = [:]
-    /// The total payload size of the pending requests, in bytes.
-    private var requestBytes = 0
+    private var quota: RequestQuota
     /// The responders on all nodes, by topic.
     private var responders: [TopicName: LoadBalancer<Responder>] = [:]
     /// Per-connection state. Only requesters and responders have an entry, because most connections are neither.
@@ -39,12 +38,13 @@ package struct RequestRouter {
     package init(settings: ShardSettings, place: ShardLocation) {
         self.settings = settings
         self.place = place
+        quota = RequestQuota(count: settings.requests, bytes: settings.requestBytes)
     }
 
     // MARK: Asking
 
     /// Why a connection may not send another request; nil if it may.
-    package func refusal(of command: Command.Ask, from connection: ConnectionID) -> Refusal? {
+    package func refusal(of command: Command.Ask, from connection: ConnectionID, user: String) -> Refusal? {
         guard command.timeout > .zero, command.timeout <= settings.longestRequest else {
             return .invalidMessage(
                 "\"timeout\" is \(command.timeout.milliseconds); it must be 1 to "
@@ -53,10 +53,7 @@ package struct RequestRouter {
         guard clients[connection]?.asked.count ?? 0 < settings.requestsPerConnection else {
             return .requestFailed(.tooMany(settings.requestsPerConnection))
         }
-        guard requests.count < settings.requests, requestBytes + command.payload.count <= settings.requestBytes else {
-            return .requestFailed(.nodeBusy)
-        }
-        return nil
+        return quota.admits(bytes: command.payload.count, from: user) ? nil : .requestFailed(.nodeBusy)
     }
 
     package mutating func ask(
@@ -69,7 +66,7 @@ package struct RequestRouter {
         requests[number] = PendingRequest(
             connection: connection, reference: reference, topic: command.topic, deadline: deadline,
             payload: command.payload, user: user)
-        requestBytes += command.payload.count
+        quota.add(bytes: command.payload.count, from: user)
         clients[connection, default: Client()].asked.insert(number)
         sessions[sessionIndex].deferReply()
         turn.expire(.request(number), at: deadline)
@@ -232,7 +229,7 @@ package struct RequestRouter {
         _ number: UInt64, _ sessions: inout Sessions, _ turn: inout Turn
     ) -> PendingRequest? {
         guard let request = requests.removeValue(forKey: number) else { return nil }
-        requestBytes -= request.payload.count
+        quota.remove(bytes: request.payload.count, from: request.user)
         if let address = request.responder { unassign(address.session, of: number, request.topic) }
         turn.cancel(.request(number), at: request.deadline)
         edit(request.connection) { $0.asked.remove(number) }

@@ -14,7 +14,7 @@ extension Shard {
             }
             let refusal =
                 access.requestRefusal(on: command.topic, topics[topic].definition, for: principal)
-                ?? requests.refusal(of: command, from: connection)
+                ?? requests.refusal(of: command, from: connection, user: principal.user)
             if let refusal { throw refusal }
         } catch {
             return turn.refuse(error, connection, reference)

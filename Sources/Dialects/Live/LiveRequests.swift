@@ -10,8 +10,9 @@ enum LiveRequests {
             throw .invalidMessage("\"message\" is missing; it may be any JSON value")
         }
         let timeout = try attributes.integer("timeout", in: 1...300_000)
+        let payload = Array(message.bytes)
         return try attributes.topics().map { topic in
-            var ask = Command.Ask(topic: topic, payload: Array(message.bytes))
+            var ask = Command.Ask(topic: topic, payload: payload)
             if let timeout { ask.timeout = .milliseconds(timeout) }
             return .request(ask)
         }

@@ -1,0 +1,46 @@
+/// Limits the number and size of one event loop's pending requests.
+///
+/// One user can reach the limits alone. So there is a reserve of the same size, for users who hold at most a twentieth
+/// of each limit.
+struct RequestQuota {
+    private struct Usage {
+        var count = 0
+        var bytes = 0
+
+        func hasRoom(for size: Int, within limit: Usage) -> Bool { count < limit.count && bytes + size <= limit.bytes }
+
+        mutating func change(by requests: Int, of size: Int) {
+            count += requests
+            bytes += requests * size
+        }
+    }
+
+    private let limit: Usage
+    private let limitWithReserve: Usage
+    private let share: Usage
+    private var total = Usage()
+    private var users: [String: Usage] = [:]
+
+    init(count: Int, bytes: Int) {
+        limit = Usage(count: count, bytes: bytes)
+        limitWithReserve = Usage(count: count * 2, bytes: bytes * 2)
+        share = Usage(count: count / 20, bytes: bytes / 20)
+    }
+
+    func admits(bytes: Int, from user: String) -> Bool {
+        if total.hasRoom(for: bytes, within: limit) { return true }
+        return total.hasRoom(for: bytes, within: limitWithReserve)
+            && users[user, default: Usage()].hasRoom(for: bytes, within: share)
+    }
+
+    mutating func add(bytes: Int, from user: String) {
+        total.change(by: 1, of: bytes)
+        users[user, default: Usage()].change(by: 1, of: bytes)
+    }
+
+    mutating func remove(bytes: Int, from user: String) {
+        total.change(by: -1, of: bytes)
+        users[user]?.change(by: -1, of: bytes)
+        if users[user]?.count == 0 { users[user] = nil }
+    }
+}
