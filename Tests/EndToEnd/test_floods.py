@@ -188,3 +188,13 @@ def test_one_user_cannot_take_all_room_for_requests(node, connect_client):
         with pytest.raises(Refused) as refusal:
             client.ask("request", topicName="nobody", message=1)
         assert refusal.value.code == code
+
+
+def test_a_lenses_row_flattens_a_limited_number_of_bytes(node, connect_client):
+    client = connect_client(node, ANN)
+    client.create("wide")
+    client.publish("wide", {"text": LARGE})
+    with connect(f"{node.url}/environment/e/proxy/api/ws/v2/sql/execute?token={ANN}", max_size=None) as lenses:
+        lenses.send(json.dumps({"sql": "SELECT *, *, * FROM wide"}))
+        (row,) = [frame["data"]["value"] for frame in map(json.loads, lenses) if frame["type"] == "RECORD"]
+    assert [type(value) for value in row.values()] == [str, str, dict]

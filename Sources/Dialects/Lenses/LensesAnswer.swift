@@ -129,13 +129,17 @@ struct LensesAnswer {
         let shown = columns.indices.filter { columns[$0].role != .key }
         if shown.count == 1, columns[shown[0]].role == .message { return writer.value(row.values[shown[0]]) }
         var names: [String: Int] = [:]
+        var room = Self.flattenedByteLimit
         writer.beginObject()
         for index in shown {
             let (column, value) = (columns[index], row.values[index])
             if column.role == .message {
                 // The row comes from a join that found no message for this column.
                 if value == .null { continue }
-                if case .json(let bytes) = value, let view = try? JSONView(parsing: bytes), view.kind == .object {
+                if case .json(let bytes) = value, bytes.count <= room, let view = try? JSONView(parsing: bytes),
+                    view.kind == .object
+                {
+                    room -= bytes.count
                     for (key, value) in view.members() {
                         writer.key(Self.unique(key, column.taken, &names))
                         writer.raw(value.bytes)
@@ -148,6 +152,10 @@ struct LensesAnswer {
         }
         writer.endObject()
     }
+
+    /// How many bytes of messages are flattened in one row: 2 MiB. Further messages stay nested, because making their
+    /// field names unique would block the event loop.
+    private static let flattenedByteLimit = 2 << 20
 
     /// Returns the name, with a number appended if another column already has it.
     ///
