@@ -1,14 +1,16 @@
-"""Wrong passwords slow down only the client that sends them."""
+"""Wrong passwords slow down only the client that sends them. A new password ends earlier logins."""
 
 import http.client
 import json
+import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from cluster import LIMIT, eventually
-from tokens import PASSWORD
+from cluster import LIMIT, Cluster, eventually
+from tokens import PASSWORD, login_flags, token
+
 
 def login(node, source, password, user="ann"):
     """Logs in from a loopback address. Returns the status, the seconds to wait, and the response."""
@@ -43,3 +45,16 @@ def test_a_login_succeeds_after_the_wait(login_node):
     # Other users at the same address are not affected.
     assert login(login_node, "127.0.0.4", "wrong", "bob")[0] == 401
     eventually("the correct password is accepted", lambda: login(login_node, "127.0.0.4", PASSWORD)[0] == 200)
+
+
+def test_a_login_cannot_be_renewed_after_the_user_was_replaced(tmp_path):
+    with Cluster(1, *login_flags(tmp_path, "ann"), token=token("root", ["admin"])) as cluster:
+        node = cluster[0]
+        old = login(node, "127.0.0.1", PASSWORD)[2]["data"]["token"]
+        assert node.call("POST", "/api/v1/auth/refresh", token=old)[0] == 200
+        (tmp_path / "users").unlink()
+        login_flags(tmp_path, "ann")
+        node.process.send_signal(signal.SIGHUP)
+        eventually("the node reloads", lambda: "configuration reloaded" in node.log.read_text())
+        status, answer = node.call("POST", "/api/v1/auth/refresh", token=old)
+        assert status == 401 and "the password has changed" in answer["error"]["message"]

@@ -6,18 +6,22 @@ import Model
 struct TokenClaims {
     /// The claim that holds the renewal deadline of a login token.
     static let renewalKey: StaticString = "renewable_until"
+    /// The claim that identifies the password of the login.
+    static let passwordKey: StaticString = "password_id"
 
     private let fields: [JSONView?]
 
     init(_ bytes: [UInt8]) throws(Refusal) {
         do {
             fields = try JSONView(parsing: bytes).fields([
-                "sub", "exp", "nbf", "roles", "groups", "topics", Self.renewalKey,
+                "sub", "exp", "nbf", "roles", "groups", "topics", Self.renewalKey, Self.passwordKey,
             ])
         } catch {
             throw .authenticationFailed("the token's claims are not a JSON object without repeated keys")
         }
     }
+
+    var passwordID: String? { fields[7]?.string }
 
     /// Checks the times against `wall` and returns the principal. A token without `exp` does not expire.
     ///

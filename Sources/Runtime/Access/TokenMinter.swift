@@ -1,6 +1,13 @@
 import JSON
 import Model
 
+/// The conditions under which a login token can be exchanged for a newer one.
+package struct TokenRenewal: Sendable {
+    let deadline: WallTime
+    /// The identifier of the password that was used to log in. It must still be the user's password.
+    let passwordID: String
+}
+
 /// Creates tokens that are signed with the node's secret.
 package struct TokenMinter: Sendable {
     private let key: TokenKey
@@ -14,8 +21,8 @@ package struct TokenMinter: Sendable {
     /// Creates a token for a principal. `exp` is the principal's expiry, rounded down to a second. If the principal has
     /// no roles, the claim `roles` is omitted, and the token gets the configured default role.
     ///
-    /// - Parameter limit: the token's renewal deadline; nil if the token cannot be renewed.
-    package func token(for principal: Principal, at wall: WallTime, renewableUntil limit: WallTime? = nil) -> String {
+    /// - Parameter renewal: nil if the token cannot be renewed.
+    package func token(for principal: Principal, at wall: WallTime, renewal: TokenRenewal? = nil) -> String {
         var writer = JSONWriter()
         writer.beginObject()
         writer.key("sub")
@@ -26,9 +33,11 @@ package struct TokenMinter: Sendable {
             writer.key("exp")
             writer.integer(expiry.milliseconds / 1_000)
         }
-        if let limit {
+        if let renewal {
             writer.key(TokenClaims.renewalKey)
-            writer.integer(limit.milliseconds / 1_000)
+            writer.integer(renewal.deadline.milliseconds / 1_000)
+            writer.key(TokenClaims.passwordKey)
+            writer.string(renewal.passwordID)
         }
         if !principal.roles.isEmpty {
             writer.key("roles")

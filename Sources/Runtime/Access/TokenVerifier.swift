@@ -34,15 +34,15 @@ package struct TokenVerifier: Sendable {
         }
     }
 
-    /// Verifies that a token can be renewed at the time `wall`. Returns its user and its renewal deadline.
-    package func renewal(of token: String, at wall: WallTime) throws(Refusal) -> (user: String, limit: WallTime) {
+    /// Verifies that a token can be renewed at the time `wall`. Returns its user and the conditions.
+    package func renewal(of token: String, at wall: WallTime) throws(Refusal) -> (user: String, renewal: TokenRenewal) {
         let claims = try claims(of: token)
         let principal = try claims.principal(at: wall, defaultRole: defaultRole)
-        guard let limit = try claims.renewalLimit else {
+        guard let limit = try claims.renewalLimit, let passwordID = claims.passwordID else {
             throw .invalidMessage("only tokens from a login can be renewed here; ask the issuer for a new token")
         }
         guard limit > wall else { throw .authenticationFailed("the login was too long ago: log in again") }
-        return (principal.user, limit)
+        return (principal.user, TokenRenewal(deadline: limit, passwordID: passwordID))
     }
 
     private func principal(_ token: String, at wall: WallTime) throws(Refusal) -> Principal {

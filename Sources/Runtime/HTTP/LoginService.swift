@@ -84,11 +84,14 @@ final class LoginService: Sendable {
     func renew(_ token: String) throws(Refusal) -> (token: String, expiry: WallTime) {
         let authentication = inUse.value
         let now = clock().wall
-        let (name, limit) = try authentication.verifier.renewal(of: token, at: now)
+        let (name, renewal) = try authentication.verifier.renewal(of: token, at: now)
         guard let user = authentication.users.users[name] else {
             throw .authenticationFailed("the user no longer exists")
         }
-        return try Self.token(for: user, authentication, at: now, renewableUntil: limit)
+        guard user.password.identifier == renewal.passwordID else {
+            throw .authenticationFailed("the password has changed: log in again")
+        }
+        return try Self.token(for: user, authentication, at: now, renewableUntil: renewal.deadline)
     }
 
     private static func token(
@@ -99,7 +102,8 @@ final class LoginService: Sendable {
         }
         let expiry = now + authentication.loginLifetime
         let principal = Principal(user: user.name, groups: user.groups, roles: user.roles, expiry: expiry)
-        return (minter.token(for: principal, at: now, renewableUntil: limit ?? now + renewalLimit), expiry)
+        let renewal = TokenRenewal(deadline: limit ?? now + renewalLimit, passwordID: user.password.identifier)
+        return (minter.token(for: principal, at: now, renewal: renewal), expiry)
     }
 
     /// Counts a login as waiting, or throws if there are too many.
