@@ -1,4 +1,4 @@
-"""One client floods a node, or does not read. Memory must stay bounded, and other clients must still be served."""
+"""One client floods a node, does not read, or asks for too much. Other clients must not be harmed."""
 
 import contextlib
 import itertools
@@ -11,6 +11,7 @@ from bystanders import MEBIBYTE, memory
 from certificates import needs_openssl
 from cluster import LIMIT, Cluster, eventually
 from live import Refused, connect
+from mqtt import Packets
 from test_tls import Secure
 from tokens import auth_flags, token
 from wire import Wire, masked
@@ -198,3 +199,14 @@ def test_a_lenses_row_flattens_a_limited_number_of_bytes(node, connect_client):
         lenses.send(json.dumps({"sql": "SELECT *, *, * FROM wide"}))
         (row,) = [frame["data"]["value"] for frame in map(json.loads, lenses) if frame["type"] == "RECORD"]
     assert [type(value) for value in row.values()] == [str, str, dict]
+
+
+def test_a_sqlatte_client_does_not_change_what_mqtt_clients_receive(node, connect_client):
+    publisher, packets = connect_client(node, ANN), Packets(4)
+    publisher.create("news")
+    with connect(f"{node.url}/ws"), connect(f"{node.url}/mqtt", subprotocols=["mqtt"]) as subscriber:
+        for packet in (packets.connect(user="ann", password=ANN), packets.subscribe("news")):
+            subscriber.send(packet)
+            subscriber.recv(LIMIT)
+        publisher.publish("news", 1)
+        assert subscriber.recv(LIMIT) == packets.publish("news", b"1")

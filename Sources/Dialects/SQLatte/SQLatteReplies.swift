@@ -96,7 +96,7 @@ enum SQLatteReplies {
 /// Encodes events. `type` is the message's event name and `data` is the message, following the `schedule_executed`
 /// example in SQLatte's documentation.
 enum SQLatteEvents {
-    static let encoding = EventEncoding(id: 40) { item in
+    static let encoding = EventEncoding(id: 50) { item in
         guard let message = item.record.message else { preconditionFailure("only messages are delivered") }
         var writer = JSONWriter(reservingCapacity: message.payload.count + 256)
         writer.beginObject()
