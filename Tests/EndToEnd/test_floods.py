@@ -210,3 +210,16 @@ def test_a_sqlatte_client_does_not_change_what_mqtt_clients_receive(node, connec
             subscriber.recv(LIMIT)
         publisher.publish("news", 1)
         assert subscriber.recv(LIMIT) == packets.publish("news", b"1")
+
+
+def test_a_request_ends_if_many_tiny_replies_are_unread(node, connect_client):
+    responder = connect_client(node, ANN)
+    responder.create("chatty")
+    responder.subscribe("chatty", respond=True)
+    with contextlib.closing(Wire(node, buffer=4_096, token=EVE)) as wire:
+        wire.say("request", topicName="chatty", message=1, timeout=300_000, id="x" * 250)
+        part = {"replyTo": responder.other()["replyTo"], "message": 1, "done": False}
+        with pytest.raises(Refused, match="names no request"):
+            for _ in range(400):
+                responder.ask("batch", messages=[{"method": "reply", "attributes": part}] * 100)
+                responder.ask("reply", **part)

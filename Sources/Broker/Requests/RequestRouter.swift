@@ -9,6 +9,9 @@ import Model
 ///
 /// A responder identifies the request by its `replyTo` number, which is valid only on that connection.
 package struct RequestRouter {
+    /// How many replies a slow connection may leave unread. Even a reply of one byte needs a frame of hundreds.
+    private static let unreadReplyLimit = 10_000
+
     private let settings: ShardSettings
     private let place: ShardLocation
     /// The pending requests of this loop's clients.
@@ -29,8 +32,8 @@ package struct RequestRouter {
         var asked: Set<UInt64> = []
         /// The requests that the client must still answer, keyed by the number that the client sees.
         var open = OpenItems<RequestID>()
-        /// The bytes of replies queued for the client since its connection became congested.
-        var unreadBytes = 0
+        /// The replies queued for the client since its connection became congested.
+        var unread = (count: 0, bytes: 0)
 
         var isEmpty: Bool { registrations.isEmpty && asked.isEmpty && open.isEmpty }
     }
@@ -116,8 +119,10 @@ package struct RequestRouter {
                 return abort(id.number, .answerTooLong(settings.replyBytes), &sessions, &turn)
             }
             if sessions[sessionIndex].isCongested {
-                clients[request.connection]!.unreadBytes += payload.count
-                guard clients[request.connection]!.unreadBytes <= settings.replyBytes else {
+                clients[request.connection]!.unread.count += 1
+                clients[request.connection]!.unread.bytes += payload.count
+                let unread = clients[request.connection]!.unread
+                guard unread.count <= Self.unreadReplyLimit, unread.bytes <= settings.replyBytes else {
                     return abort(id.number, .unread, &sessions, &turn)
                 }
             }
@@ -252,7 +257,7 @@ package struct RequestRouter {
 
     /// Records that the connection has room for replies again.
     package mutating func drained(_ connection: ConnectionID) {
-        if !clients.isEmpty { clients[connection]?.unreadBytes = 0 }
+        if !clients.isEmpty { clients[connection]?.unread = (0, 0) }
     }
 
     /// Cancels the requests of a closing connection, and removes it as a responder.
