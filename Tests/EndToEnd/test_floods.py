@@ -223,3 +223,11 @@ def test_a_request_ends_if_many_tiny_replies_are_unread(node, connect_client):
             for _ in range(400):
                 responder.ask("batch", messages=[{"method": "reply", "attributes": part}] * 100)
                 responder.ask("reply", **part)
+
+
+def test_a_client_can_visit_hundreds_of_pusher_apps(tmp_path):
+    apps = "".join(f"  {number}: {{key: key-{number}, secret: secret}}\n" for number in range(300))
+    with Cluster(1, *auth_flags(tmp_path, f"loops: 1\npusher:\n{apps}"), token=ROOT) as cluster:
+        for number in range(300):
+            with connect(f"{cluster[0].url}/app/key-{number}?protocol=7") as client:
+                assert "connection_established" in client.recv(LIMIT)

@@ -15,6 +15,8 @@ struct PusherAppReader {
     ]
     private static let idLimit = 40
     private static let keyLimit = 128
+    /// Each app can take three values of ``WireForm/Index``.
+    private static let appLimit = 10_000
 
     /// Reads all apps, and checks that they share neither a key nor topics.
     static func apps(in layers: [SettingLayer]) throws(ConfigurationError) -> [PusherApp.Settings] {
@@ -23,6 +25,9 @@ struct PusherAppReader {
             for (id, values) in layer.pusherApps {
                 let section = try SectionReader(values, at: "\(SettingKey.pusher).\(id)", in: layer.place, keys: keys)
                 let app = try PusherAppReader(id: id, section: section).app()
+                guard apps.count < appLimit else {
+                    throw section.invalid("id", id, expected: "one of at most \(appLimit) apps")
+                }
                 for other in apps {
                     guard let (key, value) = conflict(app, other) else { continue }
                     throw section.invalid(key, value, expected: "different from that of the app \"\(other.id)\"")

@@ -24,7 +24,7 @@ package enum WireForm: Equatable, Sendable {
     case branch
 
     /// The loop's index for a form.
-    package typealias Index = UInt8
+    package typealias Index = UInt16
 
     /// Whether all subscribers with this form get the same bytes, so that they can share a batch.
     var isBatched: Bool {
