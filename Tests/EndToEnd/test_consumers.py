@@ -2,11 +2,12 @@
 node, also if their node is killed."""
 
 import json
+import signal
 import uuid
 
 import pytest
 
-from cluster import Cluster, eventually
+from cluster import Cluster, alive, eventually
 from live import LIMIT, Live, Refused, connect
 from tokens import token
 
@@ -294,3 +295,23 @@ def test_a_single_node_keeps_consumers_and_wills_over_a_crash(connect_client, co
         publish_all(publisher, "news", range(3))
         node.kill()
         assert consumer(node.start()).process(4) == [0, 1, 2, "gone"]
+
+
+def test_a_node_that_was_frozen_gives_up_a_consumer_that_has_moved(three, connect_client, consumer, topic):
+    publisher = connect_client(three[1])
+    create(three, publisher, topic)
+    first = consumer(three[0])
+    first.consume(topic)
+    three[0].process.send_signal(signal.SIGSTOP)
+    try:
+        eventually("the others miss the node", lambda: len(alive(three[1])) == 2)
+        second = consumer(three[1])
+        publisher.replicate(topic, 1)
+        assert second.process(1) == [1]
+    finally:
+        three[0].process.send_signal(signal.SIGCONT)
+    assert first.other() == {"type": "taken-over"}
+    three.await_members(3)
+    third = consumer(three[0])
+    publisher.replicate(topic, 2)
+    assert third.process(1) == [2]
