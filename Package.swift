@@ -67,27 +67,14 @@ let package = Package(
                 .product(name: "NIOSSL", package: "swift-nio-ssl"),
             ]),
 
-        // The clients for other languages. The JavaScript client is embedded, so that nodes can serve it to browsers.
-        .target(
-            name: "Clients",
-            exclude: [
-                "JavaScript/LICENSE", "JavaScript/README.md", "JavaScript/example", "JavaScript/package.json",
-                "JavaScript/react.d.ts", "JavaScript/react.js", "JavaScript/roost.d.ts", "Python",
-            ],
-            resources: [
-                .embedInCode("JavaScript/roost.js"), .embedInCode("JavaScript/roost/addresses.js"),
-                .embedInCode("JavaScript/roost/error.js"), .embedInCode("JavaScript/roost/follower.js"),
-                .embedInCode("JavaScript/roost/limits.js"), .embedInCode("JavaScript/roost/machine.js"),
-                .embedInCode("JavaScript/roost/outbox.js"), .embedInCode("JavaScript/roost/presence.js"),
-                .embedInCode("JavaScript/roost/subscriptions.js"),
-            ]
-        ),
+        // The files that a node serves: its web pages, the OpenAPI document and the JavaScript client.
+        .target(name: "Assets", exclude: ["chat", "console", "openapi.json"]),
 
         // Runs the core modules and performs all of a node's I/O.
         .target(
             name: "Runtime",
             dependencies: nio + [
-                "Broker", "Clients", "Clustering", "CNanomsg", "COpenSSL", "CSQLite", "CUring", "Dialects", "JSON",
+                "Assets", "Broker", "Clustering", "CNanomsg", "COpenSSL", "CSQLite", "CUring", "Dialects", "JSON",
                 "Journal", "Model", "WebSocket", deque,
                 .product(name: "NIOSSL", package: "swift-nio-ssl"),
                 .product(name: "NIOHTTP1", package: "swift-nio"),
@@ -95,28 +82,6 @@ let package = Package(
                 .product(name: "Yams", package: "Yams"),
                 .product(name: "Logging", package: "swift-log"),
                 .product(name: "UnixSignals", package: "swift-service-lifecycle"),
-            ],
-            resources: [
-                .embedInCode("HTTP/Pages/chat.html"), .embedInCode("HTTP/Pages/chat.css"),
-                .embedInCode("HTTP/Pages/chat.js"), .embedInCode("HTTP/Pages/people.js"),
-                .embedInCode("HTTP/openapi.json"),
-                .embedInCode("HTTP/Pages/console/audit.js"),
-                .embedInCode("HTTP/Pages/console/hour.js"),
-                .embedInCode("HTTP/Pages/console/backup.js"), .embedInCode("HTTP/Pages/console/catalogue.js"),
-                .embedInCode("HTTP/Pages/console/chart.js"), .embedInCode("HTTP/Pages/console/cluster.js"),
-                .embedInCode("HTTP/Pages/console/connections.js"), .embedInCode("HTTP/Pages/console/console.css"),
-                .embedInCode("HTTP/Pages/console/console.html"), .embedInCode("HTTP/Pages/console/console.js"),
-                .embedInCode("HTTP/Pages/console/elements.js"), .embedInCode("HTTP/Pages/console/figures.js"),
-                .embedInCode("HTTP/Pages/console/format.js"), .embedInCode("HTTP/Pages/console/groups.js"),
-                .embedInCode("HTTP/Pages/console/history.js"), .embedInCode("HTTP/Pages/console/json.js"),
-                .embedInCode("HTTP/Pages/console/live.js"), .embedInCode("HTTP/Pages/console/messages.js"),
-                .embedInCode("HTTP/Pages/console/node.js"), .embedInCode("HTTP/Pages/console/overview.js"),
-                .embedInCode("HTTP/Pages/console/problems.js"),
-                .embedInCode("HTTP/Pages/console/publish.js"), .embedInCode("HTTP/Pages/console/result.js"),
-                .embedInCode("HTTP/Pages/console/rows.js"), .embedInCode("HTTP/Pages/console/schedules.js"),
-                .embedInCode("HTTP/Pages/console/settings.js"), .embedInCode("HTTP/Pages/console/sql.js"),
-                .embedInCode("HTTP/Pages/console/topic.js"), .embedInCode("HTTP/Pages/console/topics.js"),
-                .embedInCode("HTTP/Pages/console/trace.js"), .embedInCode("HTTP/Pages/console/users.js"),
             ]
         ),
         .executableTarget(

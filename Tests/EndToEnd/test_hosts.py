@@ -10,7 +10,7 @@ from cluster import Cluster
 from crowd import response, upgrade
 from tokens import auth_flags, token
 
-ROUTES = json.loads((Path(__file__).parents[2] / "Sources/Runtime/HTTP/openapi.json").read_text())["paths"]
+ROUTES = json.loads((Path(__file__).parents[2] / "Sources/Assets/openapi.json").read_text())["paths"]
 # Routes that return the same to everybody, and change nothing.
 OPEN = {"/healthz", "/readyz", "/metrics", "/openapi.json"}
 # The login is protected by a password.

@@ -8,7 +8,7 @@ import pytest
 
 from crowd import response
 
-ROUTES = json.loads((Path(__file__).parents[2] / "Sources/Runtime/HTTP/openapi.json").read_text())["paths"]
+ROUTES = json.loads((Path(__file__).parents[2] / "Sources/Assets/openapi.json").read_text())["paths"]
 CASES = [
     (method.upper(), path, [each for each in operation.get("parameters", []) if each.get("in") == "query"])
     for path, methods in ROUTES.items()

@@ -77,7 +77,7 @@ def test_compiler_errors_are_listed_once(tally):
     last, failed = conclusion(tally)
     assert last == "0 passed, 2 failed"
     assert failed["/home/ann/roost/Sources/Sample/Bad.swift:2:12"] == (
-        "cannot find 'missing' in scope", "swift build -c release --build-tests",
+        "cannot find 'missing' in scope", "Tools/test swift",
     )  # fmt: skip
 
 

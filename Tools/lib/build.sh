@@ -5,6 +5,8 @@ readonly oldest_swift=6.3
 # shellcheck disable=SC2034 # used by the scripts that source this file
 program=.build/release/roost
 readonly build_log=.build/roost-build.log
+# Line tables are enough for backtraces and profiles, and compile much faster than full debug information.
+readonly build_flags=(-c release -debug-info-format none -Xswiftc -gline-tables-only --disable-index-store)
 
 # Exits with an error unless there is a Swift compiler that is new enough.
 need_compiler() {
@@ -73,7 +75,7 @@ build() {
     say "Building. A first build takes 10 to 25 minutes on 2 cores (2 to 5 on a larger machine)."
   fi
   local began=$SECONDS builder last='' step shown=0 code=0 share=0 before=0 expected=0
-  swift build -c release "$@" >"$build_log" 2>&1 &
+  swift build "${build_flags[@]}" "$@" >"$build_log" 2>&1 &
   builder=$!
   # Background processes of a script ignore Ctrl-C, so the build must be stopped explicitly.
   trap 'kill -TERM "$builder" 2>/dev/null; wait "$builder"; printf "\n"; exit 130' INT TERM

@@ -133,7 +133,7 @@ def pytest(name, report, log, code):
 
 def build(name, log):
     """The compiler errors of a failed build, without duplicates."""
-    said, command = read(log), "swift build -c release --build-tests"
+    said, command = read(log), "Tools/test swift"
     errors = dict.fromkeys(re.findall(r"^(\S+:\d+:\d+): error: (.*)$", said, re.MULTILINE))
     if not errors:
         errors = {(name, each): None for each in re.findall(r"^(?:error|fatal): (.*)$", said, re.MULTILINE)}

@@ -1,5 +1,3 @@
-import Clients
-
 /// The methods that each path supports, for the `Allow` header of a 405 response (RFC 9110 §15.5.6).
 enum HTTPPaths {
     /// The value of `Allow`; nil if the path does not exist.
@@ -32,11 +30,8 @@ enum HTTPPaths {
     /// rate-limited.
     static func isOpen(_ path: String) -> Bool {
         switch path {
-        case "/healthz", "/readyz", "/metrics", "/openapi.json", "/api/v1/openapi.json", "/", "/chat", "/chat.css",
-            "/chat.js", "/people.js":
-            true
-        case _ where path.hasPrefix("/console"): ConsolePages.files.contains { $0.path == path }
-        default: JavaScriptClient.files.contains { $0.path == path }
+        case "/healthz", "/readyz", "/metrics", "/api/v1/openapi.json": true
+        default: PagesEndpoint.files[path] != nil
         }
     }
 }

@@ -1,4 +1,4 @@
-import Clients
+import Assets
 import Hummingbird
 import HummingbirdCore
 
@@ -9,29 +9,24 @@ struct PagesEndpoint: Sendable {
         "default-src 'self'; connect-src 'self' http: https: ws: wss:; img-src 'self' data:; base-uri 'none'; "
         + "form-action 'none'; frame-ancestors 'none'"
 
-    private typealias Page = (path: RouterPath, type: String, content: [UInt8])
-
-    private static let pages: [Page] = [
-        ("/", "text/html; charset=utf-8", PackageResources.chat_html),
-        ("/chat", "text/html; charset=utf-8", PackageResources.chat_html),
-        ("/chat.css", "text/css; charset=utf-8", PackageResources.chat_css),
-        ("/chat.js", "text/javascript; charset=utf-8", PackageResources.chat_js),
-        ("/people.js", "text/javascript; charset=utf-8", PackageResources.people_js),
-    ]
-
-    private static let client: [Page] = JavaScriptClient.files.map { file in
-        (path: RouterPath(file.path), type: "text/javascript; charset=utf-8", content: file.content)
-    }
-
-    private static let console: [Page] = ConsolePages.files.map { file in
-        (path: RouterPath(file.path), type: file.type, content: file.content)
-    }
+    /// The contents of the built-in files, by the path at which they are served.
+    static let files: [String: [UInt8]] = {
+        var files: [String: [UInt8]] = [:]
+        for index in UInt(0)... {
+            guard let asset = roost_asset_at(index)?.pointee else { break }
+            files[String(cString: asset.path)] = Array(String(cString: asset.text).utf8)
+        }
+        files["/"] = files["/chat"]
+        return files
+    }()
 
     func addRoutes(to router: Router<RoostContext>) {
-        for page in Self.pages + Self.console + Self.client {
-            router.get(page.path) { _, _ in
+        // The OpenAPI document belongs to `OperationsEndpoint`.
+        for (path, content) in Self.files where !path.hasSuffix(".json") {
+            let type = path.hasSuffix(".js") ? "javascript" : path.hasSuffix(".css") ? "css" : "html"
+            router.get(RouterPath(path)) { _, _ in
                 Response.content(
-                    .ok, page.content, type: page.type,
+                    .ok, content, type: "text/\(type); charset=utf-8",
                     [.contentSecurityPolicy: Self.policy, .cacheControl: "no-cache"])
             }
         }
