@@ -35,6 +35,8 @@ package struct TopicDefaults: Sendable {
     package var durability = TopicDefinition.Durability.disk
     /// nil for the node's default.
     package var retention: Retention?
+    /// Used instead of the node's default if that is unlimited.
+    package var fallbackRetention: Retention?
     /// nil for the node's default.
     package var permission: PermissionMask?
     /// nil for the session's user.

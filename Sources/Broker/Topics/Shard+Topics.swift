@@ -42,11 +42,13 @@ extension Shard {
             throw .unavailable(
                 "the cluster has \(topics.count) topics and creates no more on first use: delete unused topics")
         }
+        var retention = rule?.retention ?? defaults?.retention
+        if retention == nil, settings.defaultRetention == .unlimited { retention = defaults?.fallbackRetention }
         let creation = TopicCreation(
             name: name, kind: .stream, durability: rule?.durability ?? defaults?.durability ?? .disk,
             owner: rule?.owner ?? defaults?.owner ?? principal.user, groups: principal.groups,
             settings: TopicSettings(
-                retention: rule?.retention ?? defaults?.retention ?? settings.defaultRetention,
+                retention: retention ?? settings.defaultRetention,
                 permission: rule?.permission ?? defaults?.permission ?? settings.defaultPermission))
         // Do not create a topic whose permission mask would deny the action to its own creator.
         if let refusal = access.refusal(of: action, on: name, creation.preview, for: principal) { throw refusal }

@@ -11,6 +11,13 @@ package struct MQTTSettings: Sendable {
     package var connectLimit: Duration = .seconds(10)
 
     package init() {}
+
+    /// MQTT clients cannot read history, so their topics keep a message only as long as a session can wait for it.
+    var topicDefaults: TopicDefaults {
+        var defaults = TopicDefaults()
+        defaults.fallbackRetention = Retention(seconds: UInt64(clamping: sessionExpiry.components.seconds))
+        return defaults
+    }
 }
 
 extension ConversationContext {
@@ -32,6 +39,7 @@ final class MQTTHandshake {
     let expiry: Duration
     /// Whether the credentials have been checked, and only the consumer is missing.
     private(set) var isOpening = false
+    private let settings: MQTTSettings
 
     init(
         _ connect: MQTTPacket.Connect, _ version: MQTTVersion, connectionName: String, _ settings: MQTTSettings
@@ -47,6 +55,7 @@ final class MQTTHandshake {
             throw MQTTFailure(.invalidClientID, "the client id must have 1 to \(Self.clientIDLimit) bytes")
         }
         self.connect = connect
+        self.settings = settings
         self.connectionName = connectionName
         let seconds = connect.properties.number(.sessionExpiry) ?? (version == .v5 || connect.isCleanStart ? 0 : .max)
         expiry = min(.seconds(seconds), settings.sessionExpiry)
@@ -73,7 +82,7 @@ final class MQTTHandshake {
         options.guaranteeHeader = MQTTHeader.qos
         if let will = connect.will {
             let delay = Duration.seconds(will.properties.number(.willDelay) ?? 0)
-            do { options.will = LastWill(try Command.Publish(will), delay: min(delay, expiry)) } catch {
+            do { options.will = LastWill(try Command.Publish(will, settings), delay: min(delay, expiry)) } catch {
                 throw MQTTFailure(error)
             }
         }

@@ -15,7 +15,7 @@ enum MQTTHeader {
 
 extension Command.Publish {
     /// Translates a client's message or will.
-    init(_ packet: MQTTPacket.Publish) throws(Refusal) {
+    init(_ packet: MQTTPacket.Publish, _ settings: MQTTSettings) throws(Refusal) {
         let name: TopicName
         do { name = try TopicName(escaping: packet.topic) } catch { throw .invalidMessage(error.description) }
         guard !name.isSystem else { throw .permissionDenied(action: AccessAction.write.rawValue, topic: name.text) }
@@ -23,7 +23,7 @@ extension Command.Publish {
             topic: name, payload: packet.payload, acknowledgement: packet.qos == .atMostOnce ? .none : .replicated,
             timeToLive: packet.properties.number(.messageExpiry).map { .seconds(max(1, $0)) })
         contentType = ContentType(detecting: payload)
-        createsTopic = TopicDefaults()
+        createsTopic = settings.topicDefaults
         acceptsMemoryTopic = true
         headers = [MessageHeader(name: MQTTHeader.qos, value: [packet.qos.rawValue])]
         if packet.isRetained { headers.append(RetainedMessage.marker) }

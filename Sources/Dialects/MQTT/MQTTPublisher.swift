@@ -14,6 +14,7 @@ struct MQTTPublisher {
     /// The node pauses a client whose held messages exceed this size, in bytes.
     private static let heldByteLimit = 1 << 20
 
+    private let settings: MQTTSettings
     private var aliases: [UInt32: String] = [:]
     private var exchanges: MQTTExchanges
     /// nil if the session ends with the connection, so that nothing is saved.
@@ -45,7 +46,8 @@ struct MQTTPublisher {
         var packet: [UInt8]?
     }
 
-    init(_ exchanges: MQTTExchanges, isLasting: Bool) {
+    init(_ exchanges: MQTTExchanges, isLasting: Bool, _ settings: MQTTSettings) {
+        self.settings = settings
         self.exchanges = exchanges
         saves = isLasting ? Saves() : nil
     }
@@ -69,7 +71,7 @@ struct MQTTPublisher {
             answers.append(Answer(kind: .puback, id: packet.id))
         }
         var command: Command.Publish
-        do { command = try Command.Publish(packet) } catch {
+        do { command = try Command.Publish(packet, settings) } catch {
             if let number { try answer(number, refusal: error, isExplained: turn.encoder.wantsReasons == true, &turn) }
             return
         }

@@ -21,7 +21,7 @@ struct MQTTSession {
         do { if !consumer.state.isEmpty { exchanges = try MQTTExchanges(stored: consumer.state) } } catch {
             throw MQTTFailure(.implementationSpecific, "the stored session cannot be read (\(error)): start clean")
         }
-        publisher = MQTTPublisher(exchanges, isLasting: isLasting)
+        publisher = MQTTPublisher(exchanges, isLasting: isLasting, context.node.mqtt)
         // Fan-out stores nothing, and cannot leave out a message that is too large for one client.
         let takesEveryMessage = turn.encoder.packetLimit >= context.mqttPacketLimit
         subscriptions = MQTTSubscriptions(allowsFanOut: !isLasting && !consumer.isResumed && takesEveryMessage)
