@@ -402,6 +402,7 @@ enum Words {
             let payload = String(decoding: delivery.item.record.message!.payload, as: UTF8.self)
             return "#\(delivery.number) \(payload)" + (delivery.isRedelivery ? " again" : "")
         case .consumer(.released(let number)): return "#\(number) released"
+        case .consumer(.withdrawn): return "withdrawn"
         case .consumer(.takenOver): return "taken over"
         case .work(let work):
             return "work \(of(.event(work.item)).dropFirst(6)) of \(work.group)"

@@ -139,6 +139,8 @@ package enum ConsumerNotice: Sendable {
     case delivery(ConsumerDelivery)
     /// The message with this number will never be sent again. Repeated after a resume until it is acknowledged.
     case released(UInt16)
+    /// An enqueued message was dropped before it was sent, for example because the session may no longer read it.
+    case withdrawn
     /// Another connection has opened the consumer. This session no longer holds it.
     case takenOver
 }

@@ -40,6 +40,7 @@ extension Shard {
         }
         if delivery.needsMessage, loadMessage(of: delivery, consumer, &turn) { return false }
         guard let item = delivery.item, isWanted(delivery, by: consumer, at: turn.now) else {
+            if !delivery.tag.isEmpty, !delivery.wasSent { notify(consumer, .consumer(.withdrawn), &turn) }
             drop(delivery, of: consumer, &turn)
             return true
         }
@@ -64,7 +65,11 @@ extension Shard {
     /// Whether a delivery should still be sent. Its message, subscription or permission may have ended while it waited.
     private func isWanted(_ delivery: PendingDelivery, by consumer: Consumer, at now: Now) -> Bool {
         if let expiry = delivery.item?.record.message?.expiry, expiry <= now.wall { return false }
-        guard delivery.tag.isEmpty else { return true }
+        guard delivery.tag.isEmpty else {
+            guard let item = delivery.item, let retained = RetainedMessage(row: item) else { return true }
+            guard let sessionIndex = session(of: consumer) else { return false }
+            return mayReceive(retained, at: now.wall, sessionIndex)
+        }
         guard let topic = topics.index(of: delivery.topic),
             topics[topic].definition.generation == delivery.partition.generation
         else { return false }

@@ -35,7 +35,7 @@ package struct RetainedMessage: Sendable {
 
     static var tableCreation: TopicCreation {
         TopicCreation(
-            name: .retained, kind: .table, durability: .disk, owner: "", groups: [],
+            name: .retained, kind: .table, durability: .disk, owner: "$node", groups: [],
             settings: TopicSettings(permission: .ownerOnly))
     }
 

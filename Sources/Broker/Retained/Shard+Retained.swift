@@ -85,9 +85,14 @@ extension Shard {
     /// Whether a message may still be sent. If it was replaced during the lookup, the subscriber gets its successor
     /// live, and the old message must not arrive after that.
     private func isCurrent(_ retained: RetainedMessage, at now: WallTime, _ sessionIndex: SessionIndex) -> Bool {
+        guard let topic = topics.index(of: retained.message.topic) else { return false }
+        return topics[topic].retainedSequence <= retained.row.sequence && mayReceive(retained, at: now, sessionIndex)
+    }
+
+    /// Returns false if the message has expired, its topic was deleted, or the session may not read that topic.
+    func mayReceive(_ retained: RetainedMessage, at now: WallTime, _ sessionIndex: SessionIndex) -> Bool {
         guard let topic = readable(retained.message.topic, sessionIndex) else { return false }
         return topics[topic].definition.generation == retained.message.generation
-            && topics[topic].retainedSequence <= retained.row.sequence
             && retained.message.expiry.map { $0 > now } ?? true
     }
 }

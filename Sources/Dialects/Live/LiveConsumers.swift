@@ -109,7 +109,7 @@ enum LiveConsumers {
         }
     }
 
-    static func text(_ notice: ConsumerNotice, _ variant: LiveConversation.Variant) -> [UInt8] {
+    static func text(_ notice: ConsumerNotice, _ variant: LiveConversation.Variant) -> [UInt8]? {
         switch notice {
         case .delivery(let delivery): text(delivery, variant)
         case .released(let number):
@@ -117,6 +117,7 @@ enum LiveConsumers {
                 writer.key("delivery")
                 writer.unsigned(UInt64(number))
             }
+        case .withdrawn: nil
         case .takenOver: LiveNotices.frame("taken-over") { _ in }
         }
     }

@@ -44,8 +44,8 @@ struct MQTTRetainedReader {
         }
     }
 
-    /// Called when the consumer has delivered an enqueued message.
-    mutating func delivered(_ turn: inout MQTTTurn) {
+    /// Called when the consumer has delivered or dropped an enqueued message.
+    mutating func dequeued(_ turn: inout MQTTTurn) {
         enqueued = max(0, enqueued - 1)
         readNext(&turn)
     }

@@ -84,7 +84,8 @@ struct MQTTSession {
             turn.send(turn.encoder.publish(packet))
         case .consumer(.delivery(let delivery)):
             deliveries.deliver(delivery, at: context.clock(), &turn)
-            if !delivery.tag.isEmpty, !delivery.isRedelivery { retained.delivered(&turn) }
+            if !delivery.tag.isEmpty, !delivery.isRedelivery { retained.dequeued(&turn) }
+        case .consumer(.withdrawn): retained.dequeued(&turn)
         case .consumer(.released(let id)): deliveries.release(id, &turn)
         // MQTT cannot end one subscription. After reconnecting, the client learns from SUBACK what it may still read.
         case .subscriptionEnded(let name, let refusal) where subscriptions.isFannedOut(name):
