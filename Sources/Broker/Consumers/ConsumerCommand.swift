@@ -42,6 +42,8 @@ package struct ConsumerOptions: Sendable {
     /// The header with which a publisher lowers the guarantee of a message. Its first byte is the raw value of a
     /// ``DeliveryGuarantee``. Messages without it get the guarantee of the subscription.
     package var guaranteeHeader: String?
+    /// Whether a resumed consumer gets the messages that it has missed even if their guarantee is `unacknowledged`.
+    package var queuesUnacknowledged = true
     package var will: LastWill?
 
     package init(name: String, resumes: Bool, expiry: Duration, window: Int) {

@@ -30,6 +30,8 @@ struct ConsumerReader {
     private var running: (id: ReadID, purpose: Purpose)?
     /// Until when the consumer waits for messages that its previous node had.
     private(set) var waitsUntil = MonotonicTime.zero
+    /// This node's sequence number when the consumer was opened.
+    private(set) var openedAfter: UInt64 = 0
 
     init(keepsCursors: Bool) { self.keepsCursors = keepsCursors }
 
@@ -43,7 +45,8 @@ struct ConsumerReader {
         !cursors.isEmpty && offset <= cursors[topic]?[partition] ?? 0
     }
 
-    mutating func restore(_ cursors: [TopicName: Cursor], at now: MonotonicTime) {
+    mutating func restore(_ cursors: [TopicName: Cursor], after sequence: UInt64, at now: MonotonicTime) {
+        openedAfter = sequence
         (self.cursors, waitsUntil) = (cursors, now + ConsumerLimits.replicationWait)
     }
 

@@ -57,6 +57,8 @@ extension Shard {
         let matches = consumer.subscriptions(for: message)
         guard !matches.isEmpty else { return }
         let guarantee = consumer.guarantee(of: message, for: matches)
+        let wasMissed = item.sequence <= consumer.reader.openedAfter
+        if wasMissed, guarantee == .unacknowledged, !consumer.options.queuesUnacknowledged { return }
         consumer.window.append(PendingDelivery(item, message, guarantee, for: matches))
     }
 

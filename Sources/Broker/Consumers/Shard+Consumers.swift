@@ -124,7 +124,7 @@ extension Shard {
             let rest = deleted == 0 ? cursor : cursor.generations { $0 > deleted }
             if !rest.isEmpty { cursors[name] = rest }
         }
-        consumer.reader.restore(cursors, at: turn.now.monotonic)
+        consumer.reader.restore(cursors, after: topics.deliveredThrough, at: turn.now.monotonic)
     }
 
     /// The last generation of a topic that is known to be deleted; 0 if there is none.

@@ -80,6 +80,7 @@ final class MQTTHandshake {
             name: "mqtt:" + clientID, resumes: !connect.isCleanStart, expiry: expiry,
             window: connect.properties.number(.receiveMaximum).map { Int($0) } ?? Self.defaultWindow)
         options.guaranteeHeader = MQTTHeader.qos
+        options.queuesUnacknowledged = false
         if let will = connect.will {
             let delay = Duration.seconds(will.properties.number(.willDelay) ?? 0)
             do { options.will = LastWill(try Command.Publish(will, settings), delay: min(delay, expiry)) } catch {
