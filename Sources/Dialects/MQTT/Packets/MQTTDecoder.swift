@@ -7,6 +7,8 @@ package struct MQTTDecoder {
     private var buffer: [UInt8] = []
     /// Where the next packet begins in `buffer`.
     private var start = 0
+    /// Whether the client is a mosquitto bridge. Before MQTT 5, a bridge adds 0x80 to its protocol level.
+    private var isBridge = false
 
     package init(packetLimit: Int) { self.packetLimit = packetLimit }
 
@@ -31,10 +33,11 @@ package struct MQTTDecoder {
             packet = try body.packet(kind, firstByte: first, version)
         } else {
             let version = try readVersion(from: &body)
-            packet = .connect(try body.connect(firstByte: first, version))
+            packet = .connect(try body.connect(firstByte: first, version, isBridge: isBridge))
         }
         try body.requireEnd()
-        return packet
+        guard isBridge, case .subscribe(let id, let subscriptions) = packet else { return packet }
+        return .subscribe(id: id, subscriptions.map(\.bridged))
     }
 
     private mutating func nextBody() throws(MQTTFailure) -> MQTTFieldReader? {
@@ -56,7 +59,9 @@ package struct MQTTDecoder {
     private mutating func readVersion(from body: inout MQTTFieldReader) throws(MQTTFailure) -> MQTTVersion {
         let name = try body.string()
         guard name == "MQTT" || name == "MQIsdp" else { throw .silent("the protocol name must be MQTT") }
-        let named = MQTTVersion(rawValue: try body.u8())
+        let level = try body.u8()
+        isBridge = level == 0x83 || level == 0x84
+        let named = MQTTVersion(rawValue: isBridge ? level - 0x80 : level)
         // An unknown version is refused in the newest format.
         version = named ?? .v5
         guard let named, (named == .v31) == (name == "MQIsdp") else {
@@ -94,7 +99,7 @@ extension MQTTFieldReader {
 
     /// Reads what follows the version.
     fileprivate mutating func connect(
-        firstByte: UInt8, _ version: MQTTVersion
+        firstByte: UInt8, _ version: MQTTVersion, isBridge: Bool
     ) throws(MQTTFailure) -> MQTTPacket.Connect {
         guard rest.count >= 3 else { throw .silent("CONNECT must have flags and a keep-alive") }
         let flags = try u8()
@@ -109,7 +114,7 @@ extension MQTTFieldReader {
         }
         connect.clientID = clientID
         if flags & 4 != 0 {
-            connect.will = try will(willQoS, isRetained: flags & 0x20 != 0, version)
+            connect.will = try will(willQoS, isRetained: flags & 0x20 != 0, version, isBridge: isBridge)
         } else if flags & 0x38 != 0, version != .v31 {
             throw .violation("without a will, its QoS and retain flags must be 0")
         }
@@ -124,10 +129,15 @@ extension MQTTFieldReader {
     }
 
     private mutating func will(
-        _ qos: MQTTQoS, isRetained: Bool, _ version: MQTTVersion
-    ) throws(MQTTFailure) -> MQTTPacket.Publish {
+        _ qos: MQTTQoS, isRetained: Bool, _ version: MQTTVersion, isBridge: Bool
+    ) throws(MQTTFailure) -> MQTTPacket.Publish? {
         let properties = try properties(version, allowing: MQTTProperty.ofWill)
         let topic = try topicName()
+        // By default, a bridge reports its state under `$SYS`, which is read-only here. Accept it without that will.
+        if isBridge, topic.hasPrefix("$SYS/") {
+            _ = try binary()
+            return nil
+        }
         guard !topic.isEmpty, topic.utf8.first != UInt8(ascii: "$") else {
             throw .violation("the will's topic must not be empty or begin with $")
         }

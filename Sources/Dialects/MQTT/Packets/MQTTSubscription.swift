@@ -4,7 +4,7 @@ import Model
 /// One filter of a SUBSCRIBE, with its options (§3.8.3).
 package struct MQTTSubscription: Equatable {
     let text: String
-    let options: Options
+    private(set) var options: Options
 
     /// The subscription options and the subscription identifier.
     struct Options: Equatable {
@@ -39,6 +39,13 @@ package struct MQTTSubscription: Equatable {
             throw .malformed("a shared subscription must be $share/NAME/FILTER, without wildcards in NAME")
         }
         guard !options.isNoLocal else { throw .violation("a shared subscription must not have the option No Local") }
+    }
+
+    /// Adds No Local and Retain As Published, as a bridge expects. Without No Local, its messages would loop.
+    var bridged: MQTTSubscription {
+        var copy = self
+        copy.options = Options(flags: options.flags | 4 | 8, identifier: options.identifier)
+        return copy
     }
 
     /// Translates a valid filter for the core. Returns nil if it has wildcards and is too long.
