@@ -67,12 +67,18 @@ final class MQTTHandshake {
     func authenticate(_ turn: inout MQTTTurn) throws(MQTTFailure) {
         guard let bytes = connect.password, !bytes.isEmpty else { return try openConsumer(&turn) }
         let password = String(decoding: bytes, as: UTF8.self)
-        // A JSON Web Token has three parts, and begins with an encoded brace.
-        if password.hasPrefix("ey"), bytes.count(where: { $0 == UInt8(ascii: ".") }) == 2 {
+        if Self.isToken(bytes) {
             turn.request(.authenticate(token: password), for: .connect)
         } else {
             turn.perform(.logIn(user: connect.user ?? "", password: password, MQTTTurn.Purpose.connect.reference()))
         }
+    }
+
+    /// A JSON Web Token has three parts. The first is a JSON object in base64url.
+    private static func isToken(_ bytes: [UInt8]) -> Bool {
+        let parts = bytes.split(separator: UInt8(ascii: "."), maxSplits: 3, omittingEmptySubsequences: false)
+        guard parts.count == 3, let header = base64URLDecode(parts[0]) else { return false }
+        return header.first == UInt8(ascii: "{") && header.contains(UInt8(ascii: "}"))
     }
 
     func openConsumer(_ turn: inout MQTTTurn) throws(MQTTFailure) {
