@@ -11,6 +11,9 @@ package final class MQTTConversation: Dialect {
     /// The limit on waiting input, in packets of the maximum size. Only input that was read before the pause can exceed
     /// it, such as compressed messages. The connection then ends.
     private static let backlogPackets = 8
+    /// How many packets are handled before other connections get a turn. One WebSocket message can contain far more.
+    private static let packetsPerTurn = 16_384
+    private static let pauseBetweenTurns: Duration = .milliseconds(1)
 
     private let context: ConversationContext
     private var stage: Stage
@@ -20,6 +23,8 @@ package final class MQTTConversation: Dialect {
     private var keepAlive: MQTTKeepAlive?
     private var connectionName = ""
     private var isReading = true
+    /// Whether the timer runs for the pause between two turns, instead of for the keep-alive.
+    private var isYielding = false
 
     private enum Stage {
         /// With a refusal, the node reads CONNECT only to answer in the client's version.
@@ -90,7 +95,8 @@ package final class MQTTConversation: Dialect {
                 throw MQTTFailure(
                     .serverUnavailable, "not connected within \(context.node.mqtt.connectLimit.components.seconds) s")
             }
-            if !isReading { keepAlive?.reset() }
+            if !isReading || isYielding { keepAlive?.reset() }
+            isYielding = false
             try keepAlive?.advance(&turn)
         }
     }
@@ -114,7 +120,11 @@ package final class MQTTConversation: Dialect {
                 let unopened = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
                 try accept(handshake, unopened, &turn)
             }
-            while case .connected = stage, let packet = try decoder.next() { try receive(packet, &turn) }
+            // This is the last turn. Any further packets are dropped; none of them was acknowledged.
+            for _ in 0..<Self.packetsPerTurn {
+                guard case .connected = stage, let packet = try decoder.next() else { break }
+                try receive(packet, &turn)
+            }
         } catch {
             // The client is gone, so the error only ends the input.
         }
@@ -129,9 +139,13 @@ package final class MQTTConversation: Dialect {
         var turn = MQTTTurn(encoder)
         do throws(MQTTFailure) {
             try body(&turn)
+            var handled = 0
             while decoder.backlog > 0, acceptsPackets, let packet = try decoder.next() {
                 try receive(packet, &turn)
                 if case .disconnect = packet { return turn.steps + [.close(code: 1000, reason: "DISCONNECT")] }
+                handled += 1
+                isYielding = handled == Self.packetsPerTurn
+                if isYielding { turn.perform(.wake(after: Self.pauseBetweenTurns)) }
             }
         } catch {
             session?.close(keepsWill: true, &turn)
@@ -150,7 +164,7 @@ package final class MQTTConversation: Dialect {
     private var acceptsPackets: Bool {
         switch stage {
         case .awaitingConnect: true
-        case .connected: session?.isBusy == false
+        case .connected: !isYielding && session?.isBusy == false
         case .connecting, .ended: false
         }
     }
