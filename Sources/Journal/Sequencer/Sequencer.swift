@@ -97,7 +97,9 @@ package struct Sequencer: Sendable {
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
         if topic.kind == .table {
-            switch rows.version(of: draft, in: place, isRepeat: known != nil, capacity: rowLimit) {
+            // Consumers have their own limit. A user who fills a table must not lock out everybody's sessions.
+            let capacity = draft.topic == TopicName.consumers ? Int.max : rowLimit
+            switch rows.version(of: draft, in: place, isRepeat: known != nil, capacity: capacity) {
             case .failure(let refusal): return .failure(refusal)
             case .success(let made): (event, change) = (made.event.rawValue, made)
             }

@@ -77,7 +77,7 @@ package struct SequencerSettings: Sendable {
     /// The maximum number of message ids to remember. The oldest are dropped first.
     package var capacity = 1_000_000
     /// The maximum number of table rows on this node, including deleted ones. Above this limit no rows can be created
-    /// here.
+    /// here, except in `$consumers`.
     package var rows = 1_000_000
 
     package init() {}

@@ -162,6 +162,21 @@ struct RowTests {
         #expect(batch.map(\.isSilent) == [false, true, false])
     }
 
+    @Test("stores consumers even if other tables have used up the limit")
+    func consumersAboveLimit() throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 1), [])
+        _ = try sequencer.publish(draft("a", "1"), at: wall, into: &batch).get()
+        _ = try sequencer.create(
+            .consumers, kind: .table, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: wall,
+            into: &batch
+        ).get()
+        let consumer = Draft(
+            topic: .consumers, event: "", key: "1/0", publisher: "", source: "", messageID: nil, timeToLive: nil,
+            payload: Array("{}".utf8), row: RowDraft(readers: .kept, rights: .all, writer: nil))
+        _ = try sequencer.publish(consumer, at: wall, into: &batch).get()
+        #expect(sequencer.rowCount == 2)
+    }
+
     @Test("creates no rows above its limit, but accepts those of peers")
     func bound() throws {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 2), [])
