@@ -13,7 +13,7 @@ struct ConsumerSaves {
         case admitMembers
     }
 
-    /// How long progress that nobody waits for can remain unsaved, for each 64 KiB of the record.
+    /// The delay of a save that nobody waits for. Each 64 KiB of the record adds the same delay again.
     private static let lazyDelay: Duration = .seconds(1)
     private static let retryDelay: Duration = .seconds(1)
 

@@ -4,7 +4,7 @@ import Model
 /// The messages that a consumer has read and its client has not acknowledged. Each has a 16-bit number that stays the
 /// same until then. Messages are sent in the order in which they were added.
 struct DeliveryWindow {
-    /// How many deliveries a record contains. This covers all that come from subscriptions.
+    /// The maximum number of deliveries in a record. Only messages that the protocol has enqueued can exceed it.
     static let storedLimit = ConsumerLimits.window + 2 * ConsumerLimits.readAhead
 
     /// The maximum number of deliveries in flight.

@@ -8,8 +8,8 @@ package final class MQTTConversation: Dialect {
     static let subprotocols = ["mqtt", "mqttv3.1"]
     /// The node stops reading while more than this many bytes wait behind an unanswered packet.
     private static let pauseThreshold = 16_384
-    /// The limit on waiting input, in packets of the maximum size. Only input that was read before the pause can exceed
-    /// it, such as compressed messages. The connection then ends.
+    /// The connection ends if its waiting input exceeds this many packets of the maximum size. Pausing alone is not
+    /// enough, because compressed messages that were already read can expand to much more.
     private static let backlogPackets = 8
     /// How many packets are handled before other connections get a turn. One WebSocket message can contain far more.
     private static let packetsPerTurn = 16_384
@@ -27,7 +27,7 @@ package final class MQTTConversation: Dialect {
     private var isYielding = false
 
     private enum Stage {
-        /// With a refusal, the node reads CONNECT only to answer in the client's version.
+        /// A refused connection waits for CONNECT too, because the answer depends on the client's version.
         case awaitingConnect(refusal: Refusal?)
         case connecting(MQTTHandshake)
         case connected

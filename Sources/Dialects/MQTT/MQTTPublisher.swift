@@ -19,7 +19,7 @@ struct MQTTPublisher {
     private var exchanges: MQTTExchanges
     /// nil if the session ends with the connection, so that nothing is saved.
     private var saves: Saves?
-    /// Actions that wait until the exchanges are saved, and the messages that must not overtake them.
+    /// Actions that wait until the exchanges are saved. Later messages wait behind them, to keep the order.
     private var held = Deque<(action: Action, save: UInt64)>()
     private var heldBytes = 0
     private var answers = Deque<Answer>()

@@ -10,7 +10,7 @@ struct ConsumerDirectory {
     static let loop = 0
     /// The minimum time for which the record of an ended consumer is kept.
     private static let endedGrace: Duration = .seconds(30)
-    /// The number of terms per millisecond. A node that cleans up adds 1 to the term, so any new holder outranks it.
+    /// A new holder raises the term by at least this much. A cleanup raises it by 1, so the holder wins if they race.
     private static let termStep: UInt64 = 256
     /// How many inquiries can wait for one consumer. Further inquiries are answered as taken.
     private static let inquiryLimit = 64
