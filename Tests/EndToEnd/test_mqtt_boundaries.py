@@ -1,0 +1,121 @@
+"""Tests what an MQTT client must not receive, and what users of mosquitto expect. A test shows that a message is not
+sent by expecting a later one in its place."""
+
+import subprocess
+from urllib.parse import quote
+
+import pytest
+from websockets.sync.client import connect
+
+from cluster import BINARY, LIMIT, Cluster
+from mqtt import LASTING, PUBACK, Client, Packets, Will, acknowledgement, packet
+from tokens import auth_flags, token
+
+ONE_IN_FLIGHT = b"\x21\0\1"
+OWNER_ONLY = 127 << 7
+CONFIGURATION = """
+anonymous: guest
+roles:
+  guest: {read: ["$retained"]}
+  user: {read: ["#"], write: ["#"], create: ["#"]}
+retention: {messages: 50}
+"""
+
+
+@pytest.fixture(scope="module")
+def guarded(tmp_path_factory):
+    """A node with `CONFIGURATION`, and a user whose password resembles a token."""
+    folder = tmp_path_factory.mktemp("guarded")
+    users = ["--users-file", str(folder / "users")]
+    add = [str(BINARY), "user", "add", "ann", "--role", "user", *users]
+    subprocess.run(add, input="eyes.wide.shut\n", text=True, check=True, capture_output=True)
+    with Cluster(1, *auth_flags(folder, CONFIGURATION), *users, token=token("root", ["admin"])) as cluster:
+        yield cluster[0]
+
+
+def path(topic):
+    return "/api/v1/topics/" + quote(topic, safe="")
+
+
+def retention(node, topic):
+    return {name: limit for name, limit in node.get(path(topic))["data"]["retention"].items() if limit}
+
+
+def test_new_topics_keep_messages_as_long_as_sessions_last(node, topic):
+    Client(node, will=Will(topic + "/will")).publish(topic, b"1")
+    assert retention(node, topic) == retention(node, topic + "/will") == {"seconds": 604_800}
+
+
+def test_a_configured_retention_applies_instead(guarded, topic):
+    Client(guarded, password=guarded.token).publish(topic, b"1")
+    assert retention(guarded, topic) == {"messages": 50}
+
+
+def test_a_session_gets_no_qos_0_messages_from_its_absence(node, topic):
+    client, writer = Client(node, topic, properties=LASTING), Client(node)
+    client.subscribe(topic, 1)
+    client.disconnect()
+    writer.publish(topic, b"stale", 0)
+    writer.publish(topic, b"queued", 1)
+    client = Client(node, topic, clean=False, properties=LASTING)
+    writer.publish(topic, b"live", 0)
+    assert [client.message().payload for _ in range(2)] == [b"queued", b"live"]
+
+
+def blocked_reader(node, topic, count):
+    """Retains `count` messages. Returns a subscriber that has not acknowledged the first one, and its packet id."""
+    writer = Client(node, password=node.token)
+    for number in range(count):
+        writer.publish(f"{topic}/{number:02}", b"%d" % number, retain=True)
+    reader = Client(node, topic, properties=LASTING + ONE_IN_FLIGHT, password=token("bob", ["user"]))
+    reader.subscribe(topic + "/+", 1)
+    return reader, reader.message().id
+
+
+def test_a_narrower_token_does_not_inherit_retained_messages(guarded, topic):
+    blocked_reader(guarded, topic, 3)[0].disconnect()
+    narrow = token("bob", ["user"], topics={"read": [topic + "/02"]})
+    assert Client(guarded, topic, clean=False, properties=LASTING, password=narrow).message().payload == b"2"
+
+
+def test_a_waiting_retained_message_ends_with_its_permission_or_its_topic(guarded, topic):
+    # A page has 32 messages. The second page must follow although the first was not sent in full.
+    reader, id = blocked_reader(guarded, topic, 34)
+    guarded.call("PATCH", path(topic + "/01"), {"permission": OWNER_ONLY})
+    guarded.call("DELETE", path(topic + "/02"))
+    # After this round trip, the reader's event loop knows of both changes.
+    reader.publish(topic, b"")
+    for number in range(3, 34):
+        reader.send(acknowledgement(PUBACK, id))
+        message = reader.message()
+        assert int(message.payload) == number
+        id = message.id
+
+
+def test_anonymous_clients_do_not_own_the_retained_messages(guarded, topic):
+    Client(guarded, password=guarded.token).publish(topic, b"1", retain=True)
+    assert Client(guarded).subscribe("$retained") == 0x80
+
+
+def test_a_password_may_resemble_a_token(guarded):
+    assert Client(guarded, user="ann", password="eyes.wide.shut").code == 0
+
+
+def test_a_mosquitto_bridge_gets_retain_flags_and_no_echo(node, topic):
+    bridge = Client(node, topic, version=0x84, will=Will("$SYS/broker/connection/edge/state", b"0", retain=True))
+    assert bridge.code == 0
+    bridge.subscribe(topic)
+    bridge.publish(topic, b"own")
+    Client(node).publish(topic, b"other", retain=True)
+    message = bridge.message()
+    assert (message.payload, message.retain) == (b"other", True)
+
+
+def test_a_websocket_message_with_many_packets_takes_several_turns(node):
+    with connect(node.url + "/mqtt", subprotocols=["mqtt"], open_timeout=LIMIT) as wire:
+        wire.send(Packets().connect(keep_alive=600))
+        wire.recv(LIMIT)
+        wire.send(packet(0xC0) * 40_000)
+        # The answers of one turn are sent as one message.
+        for count in (16_384, 16_384, 7_232):
+            assert wire.recv(LIMIT).count(packet(0xD0)) == count
