@@ -31,6 +31,7 @@ def in_event_loop(test):
 def nodes(tmp_path_factory):
     folder = tmp_path_factory.mktemp("centrifugo")
     settings = 'loops: 2\nroles:\n  centrifugo: {write: ["rpc/#"]}\n'
+    settings += 'topics:\n  diary: {permission: owner}\npusher:\n  2: {key: k, secret: s, private-prefix: "shop/"}\n'
     with Cluster(3, *flags(folder), *auth_flags(folder, settings), token=ADMIN) as cluster:
         await_links(cluster)
         yield cluster
@@ -188,6 +189,16 @@ def test_a_wrong_connection_token_is_refused(nodes, raw, claims, code):
 def test_a_command_that_is_not_allowed_is_refused(nodes, raw, command, channel, claims, code):
     given = "" if claims is None else signed("ann", **{"channel": channel, **claims})
     assert raw(nodes[0], "ann").ask(command, channel=channel, token=given, data=1) == code
+
+
+def test_a_namespace_does_not_open_private_topics_tables_or_pusher_channels(nodes, raw):
+    with live(nodes[0], token("ann", ["user"])) as owner:
+        owner.create("diary")
+        owner.create("plain:accounts", kind="table")
+    namesake = raw(nodes[0], "ann")
+    for channel in ("diary", "plain:accounts", "pusher/2/news", "shop/private-orders"):
+        assert namesake.ask("subscribe", channel=channel) == 103, channel
+    assert namesake.ask("publish", channel="plain:accounts", data={"id": "a"}) == 103
 
 
 def test_only_the_role_allows_an_rpc(nodes, raw, name):

@@ -95,6 +95,9 @@ package struct AccessPolicy: Equatable, Sendable {
         of action: AccessAction, on name: TopicName, _ topic: TopicDefinition?, for principal: Principal
     ) -> Refusal? {
         if principal.hasGrant(to: action, name), topic?.allows(action, principal) ?? true { return nil }
+        if principal.delegatedRights.allows(action), !name.isSystem, topic?.allowsDelegated(action) ?? true {
+            return nil
+        }
         guard isWithinClaim(action, name, principal) else { return refusal(action, name.text, principal) }
         // The audit log is only useful if operators cannot write to it.
         if action == .write, name == .audit { return .permissionDenied(action: action.rawValue, topic: name.text) }
@@ -240,12 +243,16 @@ package struct AccessPolicy: Equatable, Sendable {
 extension Principal {
     /// Whether ``Principal/grants`` allows the action. No grant applies to the audit log.
     func hasGrant(to action: AccessAction, _ name: TopicName) -> Bool {
-        guard !grants.isEmpty || !delegatedRights.isEmpty, name != .audit else { return false }
-        let rights = (grants[name] ?? []).union(name.isSystem ? [] : delegatedRights)
-        return switch action {
-        case .read: rights.contains(.read)
-        case .write: rights.contains(.write)
-        case .create: rights.contains(.create)
+        !grants.isEmpty && name != .audit && grants[name]?.allows(action) == true
+    }
+}
+
+extension TopicRights {
+    fileprivate func allows(_ action: AccessAction) -> Bool {
+        switch action {
+        case .read: contains(.read)
+        case .write: contains(.write)
+        case .create: contains(.create)
         case .consume, .manage, .monitor: false
         }
     }
@@ -266,6 +273,13 @@ extension TopicDefinition {
         case .manage: rights(of: principal).contains(.delete)
         case .create, .monitor: true
         }
+    }
+
+    /// Whether ``Principal/delegatedRights`` can allow the action. Such a principal always counts as a guest: its name
+    /// comes from another application, and may equal the owner's name.
+    fileprivate func allowsDelegated(_ action: AccessAction) -> Bool {
+        let needed: PermissionMask.Rights = action == .read ? .read : .execute
+        return kind == .stream && settings.permission.guest.contains(needed)
     }
 
     /// The rights that the permission mask grants to a principal as a guest, as the owner, and as a member of one of

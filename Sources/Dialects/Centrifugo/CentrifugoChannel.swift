@@ -8,6 +8,8 @@ struct CentrifugoChannel {
     let namespace: CentrifugoNamespace
     /// Who may read the channel without a subscription token; nil if its name sets no limit.
     private let users: [Substring]?
+    /// Whether the topic belongs to a Pusher app.
+    private let isReserved: Bool
 
     /// The maximum length of a name in bytes.
     private static let nameLimit = 255
@@ -37,6 +39,7 @@ struct CentrifugoChannel {
             throw CentrifugoError(.unknownChannel, "the namespace \"\(prefix)\" is not configured")
         }
         (self.name, self.topic, self.namespace) = (name, topic, namespace)
+        isReserved = settings.reservedPrefixes.contains { bytes.starts(with: $0.utf8) }
         let isPersonal = settings.personalPrefix.map { bytes.starts(with: $0.utf8) } ?? false
         if isPrivate {
             users = []
@@ -61,6 +64,7 @@ struct CentrifugoChannel {
 
     /// Whether the channel's name and namespace allow an operation. An empty `user` is anonymous.
     func allows(_ operation: Operation, to user: String, isSubscribed: Bool) -> Bool {
+        if isReserved { return false }
         if let users, !isSubscribed, operation != .publish {
             guard users.contains(where: { $0.utf8.elementsEqual(user.utf8) }) else { return false }
             if operation == .subscribe { return true }

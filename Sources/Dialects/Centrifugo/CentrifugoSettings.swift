@@ -10,7 +10,9 @@ package struct CentrifugoSettings: Sendable {
     package var namespaces: [String: CentrifugoNamespace]?
     /// Channels with this prefix need a subscription token.
     package var privatePrefix = "$"
-    /// Followed by the user's name, the channel to which every user is subscribed; nil for none.
+    /// The topic prefixes of Pusher apps. The permissions of a namespace do not apply to these topics.
+    package var reservedPrefixes: [String] = []
+    /// Each user is subscribed to the channel with this prefix and the user's name; nil for no personal channels.
     package var personalPrefix: String?
     /// Whether clients may connect without a token.
     package var allowsAnonymous = false

@@ -12,8 +12,8 @@ package struct Principal: Equatable, Sendable {
     /// Rights on single topics, for example from a signed subscription. They apply whatever the roles and the `topics`
     /// claim allow. The topic's permission mask must still allow the action.
     package var grants: [TopicName: TopicRights] = [:]
-    /// Like ``grants``, but for all topics except system topics. Set by protocols that check each command against their
-    /// own rules. They do not allow requests to responders.
+    /// Rights on all streams that are open to guests, for protocols that check each command against their own rules.
+    /// They do not apply to system topics, tables or requests to responders.
     package var delegatedRights: TopicRights = []
 
     package init(

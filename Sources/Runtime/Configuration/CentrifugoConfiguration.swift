@@ -42,6 +42,14 @@ package struct CentrifugoConfiguration: Sendable {
         try file.refuseUnsupported()
     }
 
+    /// Keeps the permissions of namespaces from applying to the channels of Pusher apps. An app with an empty prefix
+    /// shares its topics on purpose.
+    mutating func reserveTopics(of apps: [PusherApp.Settings]) {
+        guard !settings.usesRoles else { return }
+        let prefixes: [String] = apps.flatMap { [$0.namespace.publicPrefix, $0.namespace.privatePrefix] }
+        settings.reservedPrefixes = prefixes.filter { !$0.isEmpty }
+    }
+
     private mutating func readClient(_ file: inout CentrifugoFile) throws(ConfigurationError) {
         settings.allowsAnonymous = try file.flag("client.allow_anonymous_connect_without_token")
         settings.requiresUser = try file.flag("client.disallow_anonymous_connection_tokens")

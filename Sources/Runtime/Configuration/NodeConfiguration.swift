@@ -192,6 +192,7 @@ package struct NodeConfiguration: Sendable {
         pusherApps = try PusherAppReader.apps(in: layers)
         if pusherApps.isEmpty, isOpenToAll, anonymousRole == AccessPolicy.admin { pusherApps = [.development] }
         for index in pusherApps.indices { pusherApps[index].guestRights = defaultPermission.guest }
+        centrifugo.reserveTopics(of: pusherApps)
         try validate(isInsecureAllowed: try reader.flag(.insecureBind) ?? false)
     }
 
