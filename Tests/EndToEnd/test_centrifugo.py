@@ -201,6 +201,12 @@ def test_a_namespace_does_not_open_private_topics_tables_or_pusher_channels(node
     assert namesake.ask("publish", channel="plain:accounts", data={"id": "a"}) == 103
 
 
+def test_a_subscription_token_does_not_get_the_default_role(guarded, raw):
+    assert "client" in raw(guarded, additional_headers={"Authorization": f"Bearer {token('eve', None)}"}).ask("connect")
+    headers = {"Authorization": f"Bearer {token('eve', None, channel='a')}"}
+    assert raw(guarded, additional_headers=headers).ask("connect") == 3501
+
+
 def test_only_the_role_allows_an_rpc(nodes, raw, name):
     for topic in (name, f"rpc/{name}"):
         nodes[0].call("POST", "/api/v1/topics", {"name": topic})

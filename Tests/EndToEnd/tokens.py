@@ -43,7 +43,9 @@ def _part(content):
 def token(subject, roles=(), secret=SECRET, lifetime=3_600, algorithm="HS256", **claims):
     """Creates a token signed with HS256, or an unsigned one if the algorithm is `none`."""
     head = {"alg": algorithm, "typ": "JWT"}
-    body = {"sub": subject, "exp": int(time.time()) + lifetime, "roles": list(roles), **claims}
+    body = {"sub": subject, "exp": int(time.time()) + lifetime, "roles": list(roles or ()), **claims}
+    if roles is None:
+        del body["roles"]
     signed = _part(head) + b"." + _part(body)
     signature = b"" if algorithm == "none" else hmac.new(secret.encode(), signed, hashlib.sha256).digest()
     return (signed + b"." + _part(signature)).decode()

@@ -19,6 +19,10 @@ struct TokenClaims {
         } catch {
             throw .authenticationFailed("the token's claims are not a JSON object without repeated keys")
         }
+        // Centrifugo's subscription tokens allow one channel. They must not get the default role.
+        if fields[3] == nil, (try? JSONView(parsing: bytes))?["channel"] != nil {
+            throw .authenticationFailed("a token with \"channel\" and without \"roles\" is only valid for subscribing")
+        }
     }
 
     var passwordID: String? { fields[7]?.string }
