@@ -120,8 +120,7 @@ package final class CentrifugoConversation: Dialect {
             try subscribe(channel, request, grant: grant, cause: .command(id: id))
         case .serverSubscribe(let grant, let since):
             try subscribe(channel, CentrifugoCommand.Subscribe(since: since), grant: grant, cause: .serverAPI)
-        case .unsubscribe:
-            subscriptions.remove(topic, for: .confirm(id: id, .field("unsubscribe", 7, .message([]))), &outbox)
+        case .unsubscribe: subscriptions.remove(topic, answering: id, &outbox)
         case .serverUnsubscribe: subscriptions.end(topic, .final, &outbox)
         case .refresh(let token):
             guard subscriptions[topic] != nil, let grant = try identity.grant(token: token, for: channel, at: clock())
@@ -232,6 +231,10 @@ package final class CentrifugoConversation: Dialect {
             subscriptions.advance(topic, with: reply, at: clock(), &outbox)
             finishConnecting()
             while isSettled(topic), let command = backlog.removeFirst(waitingFor: topic) { run(command) }
+        case (.unsubscribe, .refused(let refusal)):
+            // The broker would keep delivering, even after the subscription's token has expired.
+            outbox.fail(CentrifugoError(.tooManyCommands, refusal.sentence))
+        case (.unsubscribe(let id), _): if id > 0 { outbox.reply(.field("unsubscribe", 7, .message([])), to: id) }
         case (.confirm(let id, _), .refused(let refusal)): outbox.fail(CentrifugoError(refusal), id: id)
         case (.confirm(let id, let result), _): outbox.reply(result, to: id)
         case (.query(let id, let query), _):

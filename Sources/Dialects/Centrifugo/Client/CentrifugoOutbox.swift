@@ -14,6 +14,8 @@ struct CentrifugoOutbox {
         case connect
         /// The next step in setting up a subscription.
         case subscription(TopicName)
+        /// The end of a subscription. `id` is 0 if the client has not asked for it.
+        case unsubscribe(id: UInt64)
         /// A command whose result is known in advance.
         case confirm(id: UInt64, CentrifugoField)
         case query(id: UInt64, CentrifugoQuery)

@@ -86,11 +86,10 @@ struct CentrifugoSubscriptions {
 
     mutating func renew(_ topic: TopicName, with grant: CentrifugoGrant) { subscriptions[topic]?.grant = grant }
 
-    mutating func remove(
-        _ topic: TopicName, for purpose: CentrifugoOutbox.Purpose? = nil, _ outbox: inout CentrifugoOutbox
-    ) {
+    /// - Parameter id: the client's command; 0 if the node ends the subscription.
+    mutating func remove(_ topic: TopicName, answering id: UInt64 = 0, _ outbox: inout CentrifugoOutbox) {
         subscriptions[topic] = nil
-        outbox.request(.unsubscribe([TopicFilter(topic)]), for: purpose)
+        outbox.request(.unsubscribe([TopicFilter(topic)]), for: .unsubscribe(id: id))
     }
 
     /// Ends a subscription and tells the client.
