@@ -135,6 +135,16 @@ def test_a_namespace_without_history_only_delivers(nodes, raw, name):
     assert [ann.ask(each, channel=channel) for each in ("history", "presence", "subscribe")] == [108, 108, 105]
 
 
+def test_a_tag_filter_finds_text_after_a_partial_match(nodes, raw, name):
+    ann, values = raw(nodes[0], "ann"), ["a", "aaab", "abababc", "aabaaabaaac"]
+    for value in values:
+        publish(nodes[0], name, value, tags={"text": value})
+    for part in ("", "b", "aab", "ababc", "aabaaac", "abb"):
+        result = ann.recover(name, {"offset": 0, "epoch": ""}, tf={"key": "text", "cmp": "ct", "val": part})
+        assert data_of(result) == [value for value in values if part in value], part
+        ann.ask("unsubscribe", channel=name)
+
+
 def test_tags_filter_recovered_and_new_publications(nodes, raw, name):
     leaves = [{"key": "price", "cmp": "gt", "val": "9"}, {"key": "sold", "cmp": "nex"}]
     samples = [{"price": "9"}, {"price": "10", "sold": "yes"}, {}, {"price": "10"}]

@@ -36,10 +36,29 @@ package indirect enum HeaderCondition: Hashable, Sendable {
             case .isOneOf(let values): values.contains(value)
             case .starts(let prefix): value.starts(with: prefix)
             case .ends(let suffix): value.suffix(suffix.count).elementsEqual(suffix)
-            case .contains(let part): value.contains(part)
+            case .contains(let part): Self.contains(part, in: value)
             case .isWithin(let range): Double(String(decoding: value, as: UTF8.self)).map(range.contains) ?? false
             }
         }
+    }
+
+    /// Searches in linear time (Knuth-Morris-Pratt). The standard library's generic search needs about 300 ns per byte.
+    private static func contains(_ part: [UInt8], in value: [UInt8]) -> Bool {
+        guard part.count <= value.count else { return false }
+        // For each length of a partial match: how many bytes still match if the next byte differs.
+        var fallbacks = [Int](repeating: 0, count: part.count + 1)
+        var matched = 0
+        func advance(over byte: UInt8) {
+            while matched > 0, part[matched] != byte { matched = fallbacks[matched] }
+            if part[matched] == byte { matched += 1 }
+        }
+        for index in part.indices.dropFirst() {
+            advance(over: part[index])
+            fallbacks[index + 1] = matched
+        }
+        matched = 0
+        for byte in value where matched < part.count { advance(over: byte) }
+        return matched == part.count
     }
 
     /// The approximate memory use in bytes.
