@@ -217,6 +217,12 @@ def test_a_subscription_token_does_not_get_the_default_role(guarded, raw):
     assert raw(guarded, additional_headers=headers).ask("connect") == 3501
 
 
+def test_an_image_on_another_site_cannot_create_topics_on_an_open_node(node, name):
+    url = f"http://{node.front}/connection/uni_sse?cf_connect={urllib.parse.quote(json.dumps({'subs': {name: {}}}))}"
+    with pytest.raises(urllib.error.HTTPError, match="403"):
+        urllib.request.urlopen(urllib.request.Request(url, headers={"Sec-Fetch-Site": "cross-site"}), timeout=LIMIT)
+
+
 def test_only_the_role_allows_an_rpc(nodes, raw, name):
     for topic in (name, f"rpc/{name}"):
         nodes[0].call("POST", "/api/v1/topics", {"name": topic})

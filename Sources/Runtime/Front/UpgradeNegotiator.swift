@@ -159,12 +159,13 @@ struct UpgradeNegotiator {
 
     private func conversationContext(_ head: RequestHead) -> ConversationContext {
         var context = shared.conversation
-        context.isOriginAllowed = loop.authentication.allows(origin: head.fields["Origin"], host: head.fields["Host"])
+        context.isOriginAllowed = loop.authentication.allows(origin: head.pageOrigin, host: head.fields["Host"])
         return context
     }
 
     private func principal(_ head: RequestHead) -> Result<Principal, Refusal> {
-        let credentials = Credentials(head, cookieName: loop.settings.cookieName)
+        var credentials = Credentials(head, cookieName: loop.settings.cookieName)
+        credentials.origin = head.pageOrigin
         return loop.authentication.principal(for: credentials, at: loop.settings.clock().wall)
     }
 
@@ -218,6 +219,13 @@ struct UpgradeNegotiator {
 }
 
 extension RequestHead {
+    /// The origin of the page that sent the request. A page of another site can open an event stream as an image. The
+    /// browser then sends no `Origin`, so such a request gets the opaque origin `null`.
+    fileprivate var pageOrigin: String? {
+        if let origin = fields["Origin"] { return origin }
+        return fields["Sec-Fetch-Site"] == "cross-site" ? "null" : nil
+    }
+
     /// Whether the client claims to be a console. Any client can claim this, because a drain only moves load and is not
     /// access control.
     fileprivate var isFromConsole: Bool { queryItem("console") == "true" }
