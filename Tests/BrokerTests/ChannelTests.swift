@@ -45,6 +45,18 @@ struct ChannelTests {
         #expect(refusals(commands, from: bench.open(0), on: bench) == [true, false, false, true, false])
     }
 
+    @Test("creates only half as many topics with delegated rights")
+    func createsWithDelegatedRights() {
+        var settings = ShardSettings()
+        settings.topicsOnFirstUse = 2
+        let bench = Bench(settings: settings)
+        var visitor = Principal(user: "", roles: [])
+        visitor.delegatedRights = [.read, .create]
+        let commands = ["a", "b"].map { follow($0) { $0.missingTopic = .create(TopicDefaults()) } }
+        #expect(refusals(commands, from: bench.open(0, visitor), on: bench) == [false, true])
+        #expect(refusals(commands, from: bench.open(1), on: bench) == [false, false])
+    }
+
     @Test("hears small counts at once, and large ones together")
     func counts() {
         let bench = Bench()

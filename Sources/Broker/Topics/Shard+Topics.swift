@@ -38,7 +38,9 @@ extension Shard {
             access.refusal(of: .create, on: name, nil, for: principal) == nil,
             access.refusal(of: action, on: name, nil, for: principal) == nil
         else { throw access.refusalOfMissing(name, action, for: principal) }
-        guard topics.count < settings.topicsOnFirstUse else {
+        // With delegated rights, a client can invent any number of names. Keep half of the room for everybody else.
+        let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
+        guard topics.count < settings.topicsOnFirstUse / (isDelegated ? 2 : 1) else {
             throw .unavailable(
                 "the cluster has \(topics.count) topics and creates no more on first use: delete unused topics")
         }
