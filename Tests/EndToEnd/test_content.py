@@ -1,10 +1,11 @@
 """Tests messages that are text or bytes, headers, and publishing to all but one connection."""
 
 import base64
+import urllib.parse
 
 import pytest
 
-from cluster import Cluster
+from cluster import Cluster, eventually
 from live import Refused
 
 CONTENTS = [
@@ -34,6 +35,18 @@ def test_content_is_the_same_on_another_node_and_after_a_crash(connect_client):
         cluster[1].start()
         assert contents(connect_client(cluster[1]).history("mixed")) == CONTENTS
         assert contents(cluster[1].get("/api/v1/topics/mixed/messages")["data"]["messages"]) == CONTENTS
+
+
+def test_a_dead_letter_with_many_control_characters_reaches_other_nodes(three, topic, connect_client):
+    worker, data = connect_client(three[0], compression=None), base64.b64encode(b"\x01" * 360_000).decode()
+    worker.create(topic)
+    worker.subscribe(topic, group="workers", ack=True, ackTimeout=100)
+    # Centrifugo's API detects that these bytes are text.
+    three[0].call("POST", "/api/publish", {"channel": topic, "b64data": data})
+    path = "/api/v1/topics/" + urllib.parse.quote(f"$dead/{topic}", safe="")
+    eventually("the dead letter arrives", lambda: three[1].call("GET", path)[1].get("data", {}).get("messages"))
+    letter = connect_client(three[1]).history(f"$dead/{topic}")[0]["data"]
+    assert (letter["encoding"], letter["data"]) == ("base64", data)
 
 
 def test_an_excluded_connection_misses_only_that_message(three, topic, connect_client):

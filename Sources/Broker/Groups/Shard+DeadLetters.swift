@@ -74,8 +74,25 @@ extension Shard {
             writer.key("user")
             writer.string(message.publisher)
         }
-        writer.content(of: message)
+        writeContent(of: message, to: &writer)
         writer.endObject()
         return writer.bytes
+    }
+
+    /// The size in bytes above which a dead letter holds text as base64 instead of as a JSON string. Escaping can make
+    /// text six times as long, and a frame between nodes holds only 2 MiB.
+    private static let escapedTextLimit = 1_792 << 10
+
+    private static func writeContent(of message: Message, to writer: inout JSONWriter) {
+        guard message.contentType == .text, message.json.count > escapedTextLimit else {
+            return writer.content(of: message)
+        }
+        writer.key("data")
+        writer.string(base64Encode(message.payload))
+        writer.key("encoding")
+        writer.string("base64")
+        guard let headers = message.headersJSON else { return }
+        writer.key("headers")
+        writer.raw(headers)
     }
 }
