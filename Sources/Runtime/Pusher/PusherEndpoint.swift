@@ -28,6 +28,7 @@ struct PusherEndpoint: Sendable {
     private func answer(_ request: HummingbirdCore.Request, _ context: RoostContext) async -> Response {
         let failure: PusherError
         do {
+            if rest.gate.isClosed { throw Refusal.draining }
             let signed = try verify(request)
             if let refusal = signed.app.refusal(given: rest.principal(request)) { throw refusal }
             let body = try await rest.read(request, of: signed.app.principal(for: []))
