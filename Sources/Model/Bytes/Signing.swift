@@ -1,11 +1,15 @@
 import COpenSSL
 
 /// HMAC with SHA-256 (RFC 2104): 32 bytes.
-package func hmacSHA256(_ message: [UInt8], key: [UInt8]) -> [UInt8] {
-    [UInt8](unsafeUninitializedCapacity: 32) { code, count in
-        let result = HMAC(EVP_sha256(), key, Int32(clamping: key.count), message, message.count, code.baseAddress, nil)
+package func hmacSHA256(_ message: [UInt8], key: [UInt8]) -> [UInt8] { hmac(message, key: key, digest: EVP_sha256()) }
+
+/// HMAC (RFC 2104) with one of OpenSSL's hash functions. The result has at most 64 bytes.
+package func hmac(_ message: [UInt8], key: [UInt8], digest: OpaquePointer?) -> [UInt8] {
+    [UInt8](unsafeUninitializedCapacity: 64) { code, count in
+        var length: UInt32 = 0
+        let result = HMAC(digest, key, Int32(clamping: key.count), message, message.count, code.baseAddress, &length)
         precondition(result != nil, "the crypto library has HMAC")
-        count = 32
+        count = Int(length)
     }
 }
 

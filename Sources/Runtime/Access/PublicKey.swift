@@ -4,16 +4,14 @@ import Model
 
 /// A public key that verifies token signatures (RFC 7518 §3). It is safe to use from several threads.
 final class PublicKey: @unchecked Sendable {
-    /// The only algorithm for which the key is accepted.
+    /// The kind of the key, as a ``TokenAlgorithm/family``.
     let algorithm: TokenAlgorithm
     private let key: OpaquePointer
 
     /// The minimum size of an RSA key in bits (RFC 7518 §3.3).
     private static let minimumBits: Int32 = 2_048
-    /// OpenSSL's name for P-256.
-    private static let curve: StaticString = "prime256v1"
 
-    /// Parses a PEM key: RSA, P-256 or Ed25519. Nil for anything else, including private keys.
+    /// Parses a PEM key: RSA, P-256, P-384, P-521 or Ed25519. Nil for anything else, including private keys.
     convenience init?(pem: String) {
         self.init(Self.read(pem: Array(pem.utf8)))
     }
@@ -33,33 +31,34 @@ final class PublicKey: @unchecked Sendable {
     convenience init?(jwk: JSONView, algorithm: TokenAlgorithm) {
         func bytes(_ name: String) -> [UInt8]? { jwk[name]?.string.flatMap { base64URLDecode($0.utf8) } }
         let made: OpaquePointer?
-        switch (algorithm, jwk["kty"]?.string, jwk["crv"]?.string) {
+        switch (algorithm.family, jwk["kty"]?.string, jwk["crv"]?.string) {
         case (.rs256, "RSA", _):
             guard let modulus = bytes("n"), let exponent = bytes("e") else { return nil }
             made = Self.rsa(modulus, exponent)
-        case (.es256, "EC", "P-256"):
-            guard let x = bytes("x"), let y = bytes("y"), x.count == 32, y.count == 32 else { return nil }
-            made = Self.p256([4] + x + y)
+        case (_, "EC", let name):
+            guard let curve = algorithm.curve, name == curve.name, let x = bytes("x"), let y = bytes("y"),
+                x.count == curve.bytes, y.count == curve.bytes
+            else { return nil }
+            made = Self.ellipticCurveKey([4] + x + y, on: curve.group)
         case (.edDSA, "OKP", "Ed25519"):
             guard let x = bytes("x"), x.count == 32 else { return nil }
             made = EVP_PKEY_new_raw_public_key(EVP_PKEY_ED25519, nil, x, x.count)
         default: return nil
         }
         self.init(made)
-        guard self.algorithm == algorithm else { return nil }
+        guard self.algorithm == algorithm.family else { return nil }
     }
 
     deinit { EVP_PKEY_free(key) }
 
     /// Whether the signature, encoded as in a token, is valid for the message.
-    func verifies(_ signature: [UInt8], of message: [UInt8]) -> Bool {
-        guard let signature = algorithm == .es256 ? Self.der(signature) : signature, let context = EVP_MD_CTX_new()
-        else { return false }
+    func verifies(_ signature: [UInt8], of message: [UInt8], using algorithm: TokenAlgorithm) -> Bool {
+        var encoded: [UInt8]? = signature
+        if let curve = algorithm.curve { encoded = Self.der(signature, size: curve.bytes) }
+        guard let signature = encoded, let context = EVP_MD_CTX_new() else { return false }
         defer { EVP_MD_CTX_free(context) }
-        // Ed25519 includes its own hash.
-        let hash = algorithm == .edDSA ? nil : EVP_sha256()
         let isGenuine =
-            EVP_DigestVerifyInit(context, nil, hash, nil, key) == 1
+            EVP_DigestVerifyInit(context, nil, algorithm.digest, nil, key) == 1
             && EVP_DigestVerify(context, signature, signature.count, message, message.count) == 1
         if !isGenuine { ERR_clear_error() }
         return isGenuine
@@ -91,7 +90,8 @@ final class PublicKey: @unchecked Sendable {
         var name = [CChar](repeating: 0, count: 64)
         var length = 0
         guard EVP_PKEY_get_group_name(key, &name, name.count, &length) == 1 else { return nil }
-        return name.prefix(length).map { UInt8(bitPattern: $0) } == Array("\(curve)".utf8) ? .es256 : nil
+        let group = String(decoding: name.prefix(length).map { UInt8(bitPattern: $0) }, as: UTF8.self)
+        return TokenAlgorithm.allCases.first { $0.curve?.group.description == group }
     }
 
     private static func rsa(_ modulus: [UInt8], _ exponent: [UInt8]) -> OpaquePointer? {
@@ -105,8 +105,8 @@ final class PublicKey: @unchecked Sendable {
         }
     }
 
-    /// - Parameter point: the uncompressed point, 65 bytes.
-    private static func p256(_ point: [UInt8]) -> OpaquePointer? {
+    /// - Parameter point: the uncompressed point.
+    private static func ellipticCurveKey(_ point: [UInt8], on curve: StaticString) -> OpaquePointer? {
         point.withUnsafeBytes { point in
             build("EC") {
                 OSSL_PARAM_BLD_push_utf8_string($0, text("group"), text(curve), 0) == 1
@@ -134,11 +134,12 @@ final class PublicKey: @unchecked Sendable {
         return key
     }
 
-    /// Converts a P-256 signature to DER for OpenSSL. Tokens contain two 32-byte numbers instead (RFC 7518 §3.4).
-    private static func der(_ signature: [UInt8]) -> [UInt8]? {
-        guard signature.count == 64, let pair = ECDSA_SIG_new() else { return nil }
+    /// Converts an ECDSA signature to DER for OpenSSL. In a token, it is two numbers of `size` bytes (RFC 7518 §3.4).
+    private static func der(_ signature: [UInt8], size: Int) -> [UInt8]? {
+        guard signature.count == 2 * size, let pair = ECDSA_SIG_new() else { return nil }
         defer { ECDSA_SIG_free(pair) }
-        guard ECDSA_SIG_set0(pair, number(signature.prefix(32)), number(signature.suffix(32))) == 1 else { return nil }
+        let (r, s) = (number(signature.prefix(size)), number(signature.suffix(size)))
+        guard ECDSA_SIG_set0(pair, r, s) == 1 else { return nil }
         var bytes = [UInt8](repeating: 0, count: Int(i2d_ECDSA_SIG(pair, nil)))
         bytes.withUnsafeMutableBufferPointer { buffer in
             var end = buffer.baseAddress

@@ -1,13 +1,50 @@
+import COpenSSL
+
 /// The supported signature algorithms of tokens. All others, including `none`, are refused.
 package enum TokenAlgorithm: String, CaseIterable, Sendable {
-    /// HMAC with SHA-256 and a shared secret.
+    /// HMAC with a shared secret. The number is the size of the SHA-2 hash.
     case hs256 = "HS256"
-    /// RSA PKCS #1 v1.5 with SHA-256.
+    case hs384 = "HS384"
+    case hs512 = "HS512"
+    /// RSA PKCS #1 v1.5.
     case rs256 = "RS256"
-    /// ECDSA on P-256 with SHA-256.
+    case rs384 = "RS384"
+    case rs512 = "RS512"
+    /// ECDSA on P-256, P-384 and P-521.
     case es256 = "ES256"
+    case es384 = "ES384"
+    case es512 = "ES512"
     /// Ed25519.
     case edDSA = "EdDSA"
+
+    /// OpenSSL's hash function; nil for Ed25519, which includes its own.
+    var digest: OpaquePointer? {
+        switch self {
+        case .hs256, .rs256, .es256: return EVP_sha256()
+        case .hs384, .rs384, .es384: return EVP_sha384()
+        case .hs512, .rs512, .es512: return EVP_sha512()
+        case .edDSA: return nil
+        }
+    }
+
+    /// The first algorithm that uses the same kind of key.
+    var family: TokenAlgorithm {
+        switch self {
+        case .hs256, .hs384, .hs512: .hs256
+        case .rs256, .rs384, .rs512: .rs256
+        case .es256, .es384, .es512, .edDSA: self
+        }
+    }
+
+    /// The curve's names in a JSON Web Key and in OpenSSL, and the size of a coordinate; nil except for ECDSA.
+    var curve: (name: String, group: StaticString, bytes: Int)? {
+        switch self {
+        case .es256: return (name: "P-256", group: "prime256v1", bytes: 32)
+        case .es384: return (name: "P-384", group: "secp384r1", bytes: 48)
+        case .es512: return (name: "P-521", group: "secp521r1", bytes: 66)
+        default: return nil
+        }
+    }
 }
 
 /// Why a key, a secret or a users file cannot be used.
@@ -31,9 +68,9 @@ package enum AccessFileError: Error, Equatable, Sendable, CustomStringConvertibl
         case .secretTooShort(let path, let bytes):
             "\(path): the secret has \(bytes) bytes; it needs at least \(TokenKey.minimumSecretBytes)"
         case .keyUnknown(let path):
-            "\(path): neither a public key in PEM (RSA, P-256 or Ed25519) nor a JSON Web Key Set"
+            "\(path): neither a public key in PEM (RSA, P-256, P-384, P-521 or Ed25519) nor a JSON Web Key Set"
         case .keySetEmpty(let path):
-            "\(path): no key has both a \"kid\" and one of the algorithms RS256, ES256, EdDSA"
+            "\(path): no key has both a \"kid\" and one of the algorithms RS256/384/512, ES256/384/512, EdDSA"
         case .lineInvalid(let path, let line): "\(path): line \(line) is not \"name:scrypt$…:roles:groups\""
         case .versionUnknown(let path, let found, let known):
             "\(path): the first line is \"\(found)\"; this version of Roost supports \"\(known)\""

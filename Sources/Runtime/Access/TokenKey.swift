@@ -2,7 +2,7 @@ import Foundation
 import JSON
 import Model
 
-/// A key that signs or verifies tokens. It is used with one algorithm only.
+/// A key that signs or verifies tokens.
 package struct TokenKey: Sendable {
     /// The minimum length of a shared secret in bytes (RFC 7518 §3.2).
     package static let minimumSecretBytes = 32
@@ -10,6 +10,8 @@ package struct TokenKey: Sendable {
     /// The key's `kid`; nil for a key that is used for tokens without `kid`.
     package let identifier: String?
     private let material: Material
+    /// The `alg` of a key from a JSON Web Key Set; nil for other keys.
+    private let declared: TokenAlgorithm?
 
     private enum Material: Sendable {
         /// Signs and verifies.
@@ -18,12 +20,16 @@ package struct TokenKey: Sendable {
         case publicKey(PublicKey)
     }
 
+    /// The key's default algorithm.
     package var algorithm: TokenAlgorithm {
         switch material {
         case .secret: .hs256
-        case .publicKey(let key): key.algorithm
+        case .publicKey(let key): declared ?? key.algorithm
         }
     }
+
+    /// Whether the key may be used with an algorithm. Secrets and RSA keys allow all hash sizes, unless they name one.
+    func allows(_ other: TokenAlgorithm) -> Bool { algorithm == (declared == nil ? other.family : other) }
 
     /// Reads a shared secret from a file. Trailing whitespace is ignored.
     package static func secret(file path: String) throws(AccessFileError) -> TokenKey {
@@ -64,7 +70,7 @@ package struct TokenKey: Sendable {
             let algorithm = TokenAlgorithm(rawValue: name), jwk["use"]?.string ?? "sig" == "sig",
             let key = PublicKey(jwk: jwk, algorithm: algorithm)
         else { return nil }
-        self.init(identifier: identifier, material: .publicKey(key))
+        self.init(identifier: identifier, material: .publicKey(key), declared: algorithm)
     }
 
     /// A public key; nil if the text is not one.
@@ -76,16 +82,21 @@ package struct TokenKey: Sendable {
     /// A shared secret whose length the caller has accepted.
     init(secretOfAnyLength secret: [UInt8]) { self.init(identifier: nil, material: .secret(secret)) }
 
-    private init(identifier: String?, material: Material) {
+    private init(identifier: String?, material: Material, declared: TokenAlgorithm? = nil) {
         self.identifier = identifier
         self.material = material
+        self.declared = declared
     }
 
     /// Whether a signature is valid for the message.
-    package func verifies(_ signature: [UInt8], of message: [UInt8]) -> Bool {
-        switch material {
-        case .secret(let secret): isEqualInConstantTime(signature, hmacSHA256(message, key: secret))
-        case .publicKey(let key): key.verifies(signature, of: message)
+    ///
+    /// - Parameter named: the algorithm that the token names; nil for the key's default.
+    package func verifies(_ signature: [UInt8], of message: [UInt8], using named: TokenAlgorithm? = nil) -> Bool {
+        let used = named ?? algorithm
+        guard allows(used) else { return false }
+        return switch material {
+        case .secret(let secret): isEqualInConstantTime(signature, hmac(message, key: secret, digest: used.digest))
+        case .publicKey(let key): key.verifies(signature, of: message, using: used)
         }
     }
 

@@ -4,8 +4,8 @@ import Model
 
 /// Verifies JSON Web Tokens (RFC 7519).
 ///
-/// The token's header never chooses the verification method: each key has one algorithm, and a token that names a
-/// different algorithm is refused (RFC 8725 §3.1).
+/// The key determines the verification method. A token's header can choose only the size of the hash, and a token that
+/// names another method is refused (RFC 8725 §3.1).
 package struct TokenVerifier: Sendable {
     /// The maximum length of a token: 16 KiB.
     package static let maximumBytes = 16_384
@@ -59,16 +59,16 @@ package struct TokenVerifier: Sendable {
         guard parts.count == 3, let head = base64URLDecode(parts[0]), let claims = base64URLDecode(parts[1]),
             let signature = base64URLDecode(parts[2])
         else { throw .authenticationFailed("the token does not consist of three base64url parts") }
-        let key = try key(for: head)
+        let (key, algorithm) = try self.key(for: head)
         let signed = token.utf8[..<parts[1].endIndex]
-        guard key.verifies(signature, of: Array(signed)) else {
+        guard key.verifies(signature, of: Array(signed), using: algorithm) else {
             throw .authenticationFailed("the token's signature is not valid")
         }
         return claims
     }
 
     /// Finds the key by `kid` and `alg` together, so that a key is never used with another algorithm.
-    private func key(for head: [UInt8]) throws(Refusal) -> TokenKey {
+    private func key(for head: [UInt8]) throws(Refusal) -> (TokenKey, TokenAlgorithm) {
         let fields: [JSONView?]
         do {
             fields = try JSONView(parsing: head).fields(["alg", "kid", "crit"])
@@ -77,25 +77,26 @@ package struct TokenVerifier: Sendable {
         }
         guard fields[2] == nil else { throw .authenticationFailed("the token requires unknown extensions") }
         guard let name = fields[0]?.string, let algorithm = TokenAlgorithm(rawValue: name) else {
-            throw .authenticationFailed("the token's algorithm is not one of HS256, RS256, ES256, EdDSA")
+            let known = TokenAlgorithm.allCases.map(\.rawValue).joined(separator: ", ")
+            throw .authenticationFailed("the token's algorithm is not one of \(known)")
         }
         if let kid = fields[1] {
             guard let identifier = kid.string else { throw .authenticationFailed("the token's kid is not a string") }
             if let key = keys.first(where: { $0.identifier == identifier }) {
-                guard key.algorithm == algorithm else {
+                guard key.allows(algorithm) else {
                     throw .authenticationFailed("the token's algorithm does not match its key")
                 }
-                return key
+                return (key, algorithm)
             }
             // The token's `kid` is unknown. Fall back to a key without a `kid` only if no key for this algorithm has a
             // `kid`.
-            guard !keys.contains(where: { $0.identifier != nil && $0.algorithm == algorithm }) else {
+            guard !keys.contains(where: { $0.identifier != nil && $0.allows(algorithm) }) else {
                 throw .authenticationFailed("the token's kid is unknown")
             }
         }
-        guard let key = keys.first(where: { $0.identifier == nil && $0.algorithm == algorithm }) else {
+        guard let key = keys.first(where: { $0.identifier == nil && $0.allows(algorithm) }) else {
             throw .authenticationFailed("this node has no key for the token's algorithm")
         }
-        return key
+        return (key, algorithm)
     }
 }

@@ -117,7 +117,7 @@ package struct CentrifugoConfiguration: Sendable {
         for name in ["rsa_public_key", "ecdsa_public_key"] {
             guard let pem = file.text("\(section).\(name)") else { continue }
             guard let key = TokenKey(pem: pem) else {
-                throw file.invalid("\(section).\(name) must be an RSA or P-256 public key in PEM")
+                throw file.invalid("\(section).\(name) must be an RSA or ECDSA public key in PEM")
             }
             rules.keys.append(key)
         }
