@@ -84,8 +84,8 @@ struct CentrifugoChannel {
 
     /// The settings with which the channel's first use creates its topic.
     ///
-    /// - Parameter isOwnedByUser: whether the user's roles allow the creation. Otherwise the first subscriber must not
-    ///   become the owner, who could lock the others out.
+    /// - Parameter isOwnedByUser: whether the user becomes the topic's owner. An owner can lock others out, so this
+    ///   is only for users whose role lets them create topics.
     func topicDefaults(isOwnedByUser: Bool) -> TopicDefaults {
         var defaults = TopicDefaults()
         defaults.durability = namespace.history == nil ? .memory : .disk

@@ -30,8 +30,8 @@ package struct CentrifugoSettings: Sendable {
     /// When a publish to a channel with history is answered.
     package var acknowledgement = Acknowledgement.replicated
 
-    /// The publisher of messages from the server API, and the owner of topics that no user may claim. A name that
-    /// starts with `$` makes repeats match by their id alone, as an `idempotency_key` requires.
+    /// The user that publishes for the server API and owns the topics of channels. Because its name starts with `$`,
+    /// the broker detects its duplicates by the message id alone, as `idempotency_key` requires.
     package static let serverUser = "$centrifugo"
 
     package init() {}

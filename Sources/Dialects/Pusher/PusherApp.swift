@@ -81,7 +81,7 @@ package final class PusherApp: Sendable {
 
     /// Returns the reason why a client may not use the app, given the result of the node's own authentication.
     ///
-    /// Well-known credentials prove nothing. So such an app only serves clients that may do everything anyway.
+    /// The development app's secret is public. So that app accepts only clients that the node treats as admins anyway.
     package func refusal(given verdict: @autoclosure () -> Result<Principal, Refusal>) -> Refusal? {
         guard settings.isWellKnown else { return nil }
         switch verdict() {

@@ -92,7 +92,7 @@ package final class CentrifugoConversation: Dialect {
             case (_, .pong):
                 guard ping == .unanswered else { throw CentrifugoError(.protocolViolation, "a pong without a ping") }
                 ping = .answered
-            // Centrifugo has no receiver for these messages either.
+            // Like Centrifugo, ignore `send`.
             case (_, .send): break
             case (_, .refresh(let token)): try refresh(token: token, id: command.id)
             case (_, .rpc(let method, let data)): try call(method, with: data, id: command.id)
@@ -184,7 +184,7 @@ package final class CentrifugoConversation: Dialect {
             return outbox.fail(CentrifugoError(code, error.message))
         }
         for (name, wanted) in request.subscriptions where !outbox.isClosed {
-            // This leaves out the channels that the client may not join, because those errors get no reply.
+            // Channels that the client may not join are skipped without an error reply.
             do { try subscribe(CentrifugoChannel(name, identity.settings), wanted, grant: nil, cause: .connect) } catch
             {
                 outbox.fail(error)

@@ -44,8 +44,9 @@ struct CentrifugoSubscription {
         var subscribe: Command.Subscribe
         let request: CentrifugoCommand.Subscribe
         let filter: HeaderCondition?
-        /// The position in the result, and the publications after it; nil if the client has not recovered.
+        /// The position to report in the result.
         var position: Bookmark?
+        /// The publications after `position`; nil if the client has not recovered.
         var recovered: [Sequenced]?
         var heldPushes: [[UInt8]] = []
 
@@ -152,7 +153,8 @@ struct CentrifugoSubscription {
         while !holdsPublications, let record = page.messages.popLast()?.record, let message = record.message {
             page.cursor.rewind(record.partition(of: message), before: message.offset)
         }
-        // A client from another node may already have the messages that arrived here last. Its position must pass them.
+        // A client from another node may already have the messages that arrived here last. Give its last publication
+        // the newest offset, so that its next recovery does not repeat them.
         if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }
         setup.position = Bookmark(issuer: numbered.newest.issuer, number: offset)
         setup.recovered = page.messages
