@@ -68,6 +68,7 @@ def test_an_excluded_connection_misses_only_that_message(three, topic, connect_c
         (1, {"encoding": "text"}, "must be a string"),
         ("a-_=", {"encoding": "base64"}, "not valid base64"),
         ("a", {"encoding": "text"}, "must be JSON"),
+        (1, {"except": "session"}, "every subscriber"),
         (1, {"headers": {":name": "forged"}}, "colon"),
         (1, {"headers": {"a": 1}}, "string values"),
         (1, {"headers": {str(number): "" for number in range(257)}}, "at most 256"),

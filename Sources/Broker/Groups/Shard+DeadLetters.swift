@@ -79,19 +79,25 @@ extension Shard {
         return writer.bytes
     }
 
-    /// The size in bytes above which a dead letter holds text as base64 instead of as a JSON string. Escaping can make
-    /// text six times as long, and a frame between nodes holds only 2 MiB.
-    private static let escapedTextLimit = 1_792 << 10
+    /// The size limit of a dead letter's data and headers in bytes. As JSON, text can be six times as long as in its
+    /// message, and a frame between nodes holds only 2 MiB.
+    private static let contentLimit = 1_792 << 10
 
+    /// Writes the content as in an event if that fits, and otherwise in base64. If neither fits, the dead letter only
+    /// refers to the message by its partition and offset.
     private static func writeContent(of message: Message, to writer: inout JSONWriter) {
-        guard message.contentType == .text, message.json.count > escapedTextLimit else {
-            return writer.content(of: message)
+        let headers = message.headersJSON
+        let room = contentLimit - (headers?.count ?? 0)
+        guard message.json.count > room else { return writer.content(of: message) }
+        guard message.payload.count / 3 * 4 < room else {
+            writer.key("omitted")
+            return writer.bool(true)
         }
         writer.key("data")
         writer.string(base64Encode(message.payload))
         writer.key("encoding")
         writer.string("base64")
-        guard let headers = message.headersJSON else { return }
+        guard let headers else { return }
         writer.key("headers")
         writer.raw(headers)
     }

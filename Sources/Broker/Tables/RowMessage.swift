@@ -23,6 +23,10 @@ struct RowMessage {
             throw .invalidMessage(
                 "topic \"\(publish.topic)\" is a table: its rows must be JSON, not \(publish.contentType)")
         }
+        guard publish.excludedSession == nil else {
+            throw .invalidMessage(
+                "topic \"\(publish.topic)\" is a table, and every subscriber needs every change: leave \"except\" out")
+        }
         let view: JSONView
         do throws(JSONError) { view = try JSONView(parsing: publish.payload, depthLimit: 512) } catch {
             throw .invalidMessage("the message is no JSON value: \(error.description)")

@@ -22,7 +22,9 @@ extension RESTEndpoint {
                 "the topic's name is not percent-encoded UTF-8, or is too long for the prefix \"$dead/\"")
         }
         let id = request.query("id")
-        let page = try await deadLetters(in: letters, id, request, as: principal, context)
+        var page = try await deadLetters(in: letters, id, request, as: principal, context)
+        // A dead letter without its content cannot be retried, and must not block the others.
+        page.messages.removeAll { (try? JSONView(parsing: $0.record.message?.payload ?? []))?["omitted"] != nil }
         let action = AuditedAction(
             .retryDeadLetters, on: name, id.map { "the message \($0)" } ?? "\(page.messages.count) messages")
         try await recording(action, request, context) {
