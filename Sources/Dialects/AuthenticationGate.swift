@@ -13,12 +13,15 @@ package struct AuthenticationGate: Sendable {
     /// Lets all messages pass, for conversations that refuse early messages themselves. The size limits still apply.
     static let open = AuthenticationGate(key: "", allowed: [])
 
+    /// The size limit of a message at this gate in bytes.
+    package let byteLimit: Int
     /// The key in the envelope that holds the message's type, such as `method`.
     private let key: StaticString
     /// The message types that are allowed before authentication.
     private let allowed: Set<String>
 
-    init(key: StaticString, allowed: Set<String>) {
+    init(key: StaticString, allowed: Set<String>, byteLimit: Int = messageLimit) {
+        self.byteLimit = byteLimit
         self.key = key
         self.allowed = allowed
     }

@@ -23,8 +23,9 @@ final class WebSocketConnection: DuplexConnection {
     init(dialect: any Dialect, loop: FrontLoop, deflate: DeflateAgreement?, opening: ClientOpening) {
         isUnauthenticated = opening.principal == nil
         let limit = WebSocketConnection.messageLimit(of: dialect, loop)
+        let gateLimit = dialect.authenticationGate?.byteLimit ?? AuthenticationGate.messageLimit
         assembler = MessageAssembler(
-            role: .server, messageLimit: isUnauthenticated ? min(limit, AuthenticationGate.messageLimit) : limit,
+            role: .server, messageLimit: isUnauthenticated ? min(limit, gateLimit) : limit,
             acceptsCompressed: deflate != nil)
         if deflate != nil { loop.counters[.compressing] += 1 }
         super.init(

@@ -43,7 +43,8 @@ package final class CentrifugoConversation: Dialect {
 
     package var encoding: EventEncoding { outbox.format.encoding }
 
-    package var authenticationGate: AuthenticationGate? { .open }
+    /// Allows Centrifugo's full frame size, because centrifuge-js puts all subscriptions into its first frame.
+    package var authenticationGate: AuthenticationGate? { AuthenticationGate(key: "", allowed: [], byteLimit: 65_536) }
 
     /// The session stays unauthenticated until `connect`, so the limits for strangers apply until then.
     package func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal> {
