@@ -245,6 +245,28 @@ def test_a_clean_stop_repeats_no_acknowledged_message(size, connect_client):
         assert set(heir.data) == {0, 19}
 
 
+@pytest.mark.parametrize("publishing", [0, 1])
+def test_a_stopping_node_lets_its_members_finish_their_jobs(publishing, connect_client, monkeypatch):
+    monkeypatch.setenv("ROOST_DRAIN_SECONDS", "0")
+    with Cluster(2) as cluster:
+        publisher = connect_client(cluster[publishing])
+        member, bystander = connect_client(cluster[0]), connect_client(cluster[0])
+        publisher.create(JOBS)
+        cluster.await_equal_vectors()
+        member.subscribe(JOBS, group="g", ack=True, ackTimeout=600_000)
+        publisher.replicate(JOBS, "in flight")
+        job = member.event()
+        cluster[0].process.terminate()
+        assert bystander.expect_close() == 1012
+        connect_client(cluster[1]).publish(JOBS, "later")
+        member.ask("ack", ackId=job["ackId"])
+        assert member.expect_close() == 1012
+        assert cluster[0].process.wait(LIMIT) == 0
+        heir = Worker(connect_client(cluster[1]), JOBS, ack=True)
+        eventually("the later job goes to another member", lambda: "later" in heir.data)
+        assert [(each["data"], each["attempt"]) for each in heir.got] == [("later", 1)]
+
+
 @pytest.fixture
 def held_up():
     """Three nodes with a relay in front of the first node's bus. While the relay is on hold, the first node receives

@@ -16,6 +16,8 @@ package struct GroupMemberships {
         var groups: [TopicName: Membership] = [:]
         /// The messages that the client must acknowledge, keyed by the number that the client sees.
         var work = OpenItems<DeliveryID>()
+        /// Whether the client is about to move to another node. If so, it gets no new messages.
+        var isMoving = false
 
         var isEmpty: Bool { groups.isEmpty && work.isEmpty }
     }
@@ -104,10 +106,17 @@ package struct GroupMemberships {
 
     /// Whether a member can accept a message that was dispatched to it.
     package func accepts(_ work: GroupDelivery) -> Bool {
-        guard let client = clients[work.connection], let membership = client.groups[work.key.topic] else {
+        guard let client = clients[work.connection], !client.isMoving, let membership = client.groups[work.key.topic]
+        else {
             return false
         }
         return membership.isLive && membership.key == work.key && client.work.count < settings.openRequestsPerConnection
+    }
+
+    /// Declines all further messages for a connection. Returns whether it has none left to acknowledge.
+    package mutating func stopDeliveries(to connection: ConnectionID) -> Bool {
+        clients[connection]?.isMoving = true
+        return clients[connection]?.work.isEmpty ?? true
     }
 
     /// Records that a member must acknowledge a message.

@@ -21,6 +21,13 @@ extension Shard {
         return !groups.hasMessagesInFlight
     }
 
+    /// Prepares a connection to move to another node: its queue groups give their messages to other members.
+    ///
+    /// - Returns: true if the connection has no message left to acknowledge.
+    package mutating func stopGroupDeliveries(to connection: ConnectionID) -> Bool {
+        memberships.stopDeliveries(to: connection)
+    }
+
     /// Resumes dispatching after a shutdown was cancelled.
     package mutating func resumeGroups(at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)

@@ -194,28 +194,38 @@ class ClientConnection: ChannelInboundHandler {
 
     // MARK: The end
 
-    /// Moves the client to another node. Stops reading, waits up to ``moveLimit`` for pending replies, then tells the
-    /// client where to reconnect and closes with 1012.
+    /// Moves the client to another node.
+    ///
+    /// A member of a queue group first gets up to ``ackLimit`` to acknowledge the messages that it has. Then the node
+    /// stops reading, waits up to ``moveLimit`` for pending replies, tells the client where to reconnect, and closes
+    /// with 1012.
     func move(retryAfter delay: Duration, nodes: [String]) {
-        guard stage == .open, !isMoving else { return }
-        isMoving = true
-        stopReading()
-        move(retryAfter: delay, nodes: nodes, until: loop.settings.clock().monotonic + Self.moveLimit)
+        wait(until: loop.stopGroupDeliveries, deadline: loop.settings.clock().monotonic + Self.ackLimit) { [self] in
+            guard !isMoving else { return }
+            isMoving = true
+            stopReading()
+            let deadline = loop.settings.clock().monotonic + Self.moveLimit
+            wait(until: { [loop] in loop.pendingCount(of: $0) == 0 }, deadline: deadline) { [self] in
+                notify(.draining(retryAfter: delay, nodes: nodes))
+                close(code: 1012, "\(delay.milliseconds)")
+            }
+        }
     }
 
+    /// How long a draining node waits for the acks of group members. Messages without an ack are delivered again.
+    static let ackLimit: Duration = .seconds(10)
     /// How long a move waits for pending replies. It exceeds the timeouts of `stored` and `replicated`.
     static let moveLimit: Duration = .seconds(6)
 
-    private func move(retryAfter delay: Duration, nodes: [String], until limit: MonotonicTime) {
+    /// Calls `action` when the condition holds or the deadline has passed, unless the connection closes first.
+    private func wait(
+        until condition: @escaping (ConnectionID) -> Bool, deadline: MonotonicTime, then action: @escaping () -> Void
+    ) {
         guard stage == .open, let connection else { return }
-        if loop.pendingCount(of: connection) > 0, loop.settings.clock().monotonic < limit {
-            loop.eventLoop.assumeIsolated().scheduleTask(in: .milliseconds(10)) {
-                self.move(retryAfter: delay, nodes: nodes, until: limit)
-            }
-            return
+        guard !condition(connection), loop.settings.clock().monotonic < deadline else { return action() }
+        loop.eventLoop.assumeIsolated().scheduleTask(in: .milliseconds(10)) {
+            self.wait(until: condition, deadline: deadline, then: action)
         }
-        notify(.draining(retryAfter: delay, nodes: nodes))
-        close(code: 1012, "\(delay.milliseconds)")
     }
 
     /// Closes the connection when everything is sent, or after `closeTimeout`.

@@ -501,6 +501,9 @@ package final class FrontLoop {
         return shard.pauseGroups(at: settings.clock(), into: &effects)
     }
 
+    /// Gives a connection no more messages of queue groups. Returns whether it has none left to acknowledge.
+    func stopGroupDeliveries(to connection: ConnectionID) -> Bool { shard.stopGroupDeliveries(to: connection) }
+
     /// The maximum random reconnect delay. It keeps clients that are moved together from reconnecting together.
     private static let moveSpread: Duration = .milliseconds(500)
 

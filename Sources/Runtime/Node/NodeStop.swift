@@ -13,9 +13,6 @@ struct NodeStop {
 
     /// How long to wait for pending HTTP responses. Longer than the timeout of `stored` and `replicated`.
     private static let answerLimit: Duration = .seconds(6)
-    /// How long to wait for acknowledgements from group members on other nodes. After that, another node redelivers the
-    /// unacknowledged messages.
-    private static let groupLimit: Duration = .seconds(2)
     /// How long to wait for webhook requests that are in flight.
     private static let webhookLimit: Duration = .seconds(2)
 
@@ -48,11 +45,15 @@ struct NodeStop {
     static func drain(_ front: Front, _ engine: Engine, window: Duration) async {
         let nodes = await engine.clusterStatus().alternativeAddresses
         // If there is no other node, disconnect the clients at once.
-        await front.drain(within: nodes.isEmpty ? .zero : window, nodes: nodes)
+        let window = nodes.isEmpty ? .zero : window
+        await front.drain(within: window, nodes: nodes)
+        await wait(atMost: window) { await front.clientCount() == 0 }
+        // The members that have this node's messages can be connected to any node.
+        await wait(atMost: ClientConnection.ackLimit) { await front.pauseGroups() }
         // Limit the wait for clients that ignore the close.
-        let grace: Duration = nodes.isEmpty ? .seconds(1) : window + ClientConnection.moveLimit
-        await wait(atMost: grace) { [front] in await front.clientCount() == 0 }
-        await wait(atMost: groupLimit) { [front] in await front.pauseGroups() }
+        let grace: Duration = nodes.isEmpty ? .seconds(1) : ClientConnection.ackLimit + ClientConnection.moveLimit
+        await wait(atMost: grace) { await front.clientCount() == 0 }
+        _ = await front.pauseGroups()
         await wait(atMost: webhookLimit) { [front] in await !front.ports[0].isSendingWebhooks() }
     }
 
