@@ -107,8 +107,10 @@ extension GroupTests {
         #expect(given(bench, member).map { $0.split(separator: " ")[3] } == ["5", "9"])
     }
 
-    @Test("record what was acknowledged before they leave a partition to a node that has started")
-    func handover() {
+    @Test(
+        "record what was acknowledged before or after they leave a partition to a node that has started",
+        arguments: [500, 1_500])
+    func handover(milliseconds: Int) {
         let (bench, member) = besides([TestLedger.origin(2)])
         for number in 1...2 { bench.publishRemotely("work", "\(number)") }
         func givenWhenAlone() -> [Substring] {
@@ -122,7 +124,7 @@ extension GroupTests {
         #expect(givenWhenAlone() == ["1", "2"])
         // One of these nodes gets the partition after a second.
         bench.peersAre((3...40).map { TestLedger.origin($0) })
-        bench.wait(.milliseconds(500))
+        bench.wait(.milliseconds(milliseconds))
         for number in member.numbers.prefix(1) { bench.send(.acknowledge(number), from: member.client) }
         bench.wait(.seconds(2))
         #expect(givenWhenAlone() == ["2"])

@@ -25,6 +25,8 @@ struct GroupDispatcher {
     private(set) var waitingBytes = 0
     /// Offsets that were enqueued before the dispatcher rewound its read position. They are not enqueued again.
     var skipped = OffsetRanges()
+    /// Offsets that were acknowledged after their partition went to another node, and are not recorded yet.
+    var lateAcknowledgements = OffsetRanges()
     private(set) var inFlight: [UInt64: InFlightMessage] = [:]
     private(set) var members: LoadBalancer<GroupMember>
     /// Members that are paused because they declined a message, and when each pause ends; earliest first.
@@ -41,13 +43,15 @@ struct GroupDispatcher {
         var attempts = 0
         /// Why the last attempt failed; empty if there was none.
         var trouble = ""
+        /// Whether the message's partition went to another node while it was in flight. That node retries it.
+        var isHandedOver = false
 
         var bytes: Int { item.record.payloadCount }
     }
 
     /// A message that a member has received and not yet acknowledged.
     struct InFlightMessage {
-        let work: Work
+        var work: Work
         let address: ConnectionAddress
         let deadline: MonotonicTime
     }
@@ -67,6 +71,7 @@ struct GroupDispatcher {
 
     /// Enqueues a message for redelivery, ahead of all new messages.
     mutating func putBack(_ work: Work) {
+        guard !work.isHandedOver else { return }
         again.append(work)
         count(work, 1)
     }
@@ -169,9 +174,13 @@ struct GroupDispatcher {
         waitingBytes = [again, fresh].joined().reduce(0) { $0 + $1.bytes }
     }
 
-    /// The delivery numbers of the in-flight messages that meet a condition, oldest first.
-    func numbers(where condition: (InFlightMessage) -> Bool) -> [UInt64] {
-        inFlight.filter { condition($0.value) }.keys.sorted()
+    /// Leaves partitions to another node. Members can still acknowledge the messages that are in flight.
+    mutating func handOver(_ partitions: Set<Partition>) {
+        for partition in partitions { skipped.removeAll(of: partition) }
+        dropWaiting { partitions.contains($0.partition) }
+        for (number, flight) in inFlight where partitions.contains(flight.work.partition) {
+            inFlight[number]?.work.isHandedOver = true
+        }
     }
 
     /// The settled offsets in the partitions for which `isOwned` returns true.
@@ -188,7 +197,7 @@ struct GroupDispatcher {
         again.forEach(hold)
         fresh.forEach(hold)
         for flight in inFlight.values { hold(flight.work) }
-        var settled = OffsetRanges()
+        var settled = lateAcknowledgements
         for (partition, last) in taken.offsets where isOwned(partition) {
             settled.insert(
                 after: floor(partition), through: last, of: partition, without: outstanding[partition]?.sorted() ?? [])

@@ -294,7 +294,11 @@ package struct QueueGroups {
     /// sends this automatically on delivery.
     package mutating func acknowledged(_ id: DeliveryID, by session: String, _ topics: inout Topics, _ turn: inout Turn)
     {
-        guard let (key, _) = revoke(id, from: session, &turn) else { return }
+        guard let (key, work) = revoke(id, from: session, &turn) else { return }
+        if work.isHandedOver {
+            dispatchers[key]!.lateAcknowledgements.insert(
+                after: work.offset - 1, through: work.offset, of: work.partition)
+        }
         noteProgress(of: key, &turn)
         dispatch(key, &topics, &turn)
     }
@@ -349,7 +353,7 @@ package struct QueueGroups {
         _ work: GroupDispatcher.Work, of key: GroupKey, because trouble: String, _ turn: inout Turn
     ) {
         // While this node was away, another node may have dispatched the message and received the acknowledgement.
-        guard key.acknowledges, !records.isSettled(work.offset, of: work.partition, key) else {
+        guard key.acknowledges, !work.isHandedOver, !records.isSettled(work.offset, of: work.partition, key) else {
             return noteProgress(of: key, &turn)
         }
         var work = work
@@ -491,7 +495,7 @@ package struct QueueGroups {
             let own = Set(partitions(of: key, topics).filter { shares.includes($0, of: key) })
             // This node skipped the messages of origins that briefly reappeared, so it rereads their partitions.
             let stale = given[key]!.filter { returned.contains($0.origin) }
-            release(key, given[key]!.subtracting(own).union(stale), &turn)
+            dispatchers[key]!.handOver(given[key]!.subtracting(own).union(stale))
             rewind(key, own.subtracting(given[key]!.subtracting(stale)), &topics)
             restless.insert(key)
         }
@@ -517,17 +521,6 @@ package struct QueueGroups {
         // Discard any pending read, because it started from the old cursor.
         dispatchers[key]!.read = nil
         if dispatchers[key]!.isCaughtUp { fallBehind(key, after: 0, &topics) } else { dispatchers[key]!.after = 0 }
-    }
-
-    /// Drops the messages of partitions that another node has taken over.
-    private mutating func release(_ key: GroupKey, _ partitions: Set<Partition>, _ turn: inout Turn) {
-        guard !partitions.isEmpty else { return }
-        for partition in partitions { dispatchers[key]!.skipped.removeAll(of: partition) }
-        dispatchers[key]!.dropWaiting { partitions.contains($0.partition) }
-        for number in dispatchers[key]!.numbers(where: { partitions.contains($0.work.partition) }) {
-            let session = dispatchers[key]!.inFlight[number]!.address.session
-            if let flight = dispatchers[key]!.revoke(number, from: session) { removeInFlight(number, flight, &turn) }
-        }
     }
 
     // MARK: Records
@@ -647,6 +640,7 @@ package struct QueueGroups {
                 dispatchers[key]!.settled(
                     after: before.floor, except: deadLetters.filter { $0.key == key }.map(\.work)
                 ) { shares.includes($0, of: key) && !shares.hasReturned($0.origin) })
+            dispatchers[key]!.lateAcknowledgements = OffsetRanges()
             guard record != before || dispatchers[key]!.isRefreshDue else { return nil }
             dispatchers[key]!.isRefreshDue = false
             return record
