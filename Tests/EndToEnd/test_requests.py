@@ -164,11 +164,8 @@ def test_a_request_fails_when_the_responders_node_dies_and_the_next_one_succeeds
     requester.create(WORK)
     fresh_three.await_equal_vectors()
     doomed.subscribe(WORK, respond=True)
-    # In a cluster that has just formed, `subscribe` can be answered before every node knows the responder.
-    eventually("the responder is known", lambda: ask(requester, WORK, 0, timeout=100)() != "NO_RESPONDER")
     waiting = ask(requester, WORK, 1, timeout=300_000)
-    while next_request(doomed)["data"] != 1:
-        pass
+    next_request(doomed)
     fresh_three[2].kill()
     assert waiting() == "NO_RESPONDER"
     heir = connect_client(fresh_three[1])

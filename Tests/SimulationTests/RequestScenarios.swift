@@ -25,6 +25,24 @@ struct RequestScenarios {
         }
     }
 
+    @Test("reach a responder that subscribed before the lane between the two nodes was open")
+    func newCluster() throws {
+        let topic = try TopicName("help")
+        SimulationSeeds.run { world in
+            world.network.blockedBus = [0, 2]
+            world.startCluster(of: 3)
+            world.create(topic, on: 1)
+            world.run(for: .milliseconds(200))
+            let clients = RequestClients(of: topic, in: world)
+            clients.join(on: 2) { [unowned clients] in clients.ask(1, on: 0) }
+            world.run(for: .milliseconds(Int.random(in: 0...500, using: &world.random)))
+            world.network.heal()
+            world.run(for: .seconds(3))
+            let results = clients.outcomes.values.map(\.result)
+            return results == ["answered"] ? [] : ["the request ended with \(results)"]
+        }
+    }
+
     @Test("reach a reachable responder or fail quickly while two nodes cannot reach each other")
     func partialCut() throws {
         let topic = try TopicName("help")

@@ -166,7 +166,7 @@ package struct Replication {
     /// Tells event loops which of their changes every reachable member has confirmed.
     mutating func confirmAnnouncements(in turn: inout ReplicationTurn) {
         confirmPresence(in: &turn)
-        guard interests.hasUnconfirmed else { return }
+        guard interests.hasUnconfirmed, !isLaneOpening else { return }
         let present = lanes.filter { $0.isReachable && $0.epoch != nil }
         for change in interests.takeConfirmed(through: present.map(\.told.confirmedInterest).min() ?? .max) {
             turn.effects.append(.interestConfirmed(loop: change.loop, id: change.id))
@@ -174,12 +174,20 @@ package struct Replication {
     }
 
     private mutating func confirmPresence(in turn: inout ReplicationTurn) {
-        guard presence.hasUnconfirmed else { return }
+        guard presence.hasUnconfirmed, !isLaneOpening else { return }
         let present = lanes.filter {
             $0.isReachable && $0.epoch != nil && $0.version >= WireVersions.presence
         }
         for waiting in presence.takeConfirmed(through: present.map(\.told.receivedPresence).min() ?? .max) {
             turn.effects.append(.interestConfirmed(loop: waiting.loop, id: waiting.id))
+        }
+    }
+
+    /// Whether a living peer's lane has yet to start. That peer serves clients, so confirmations wait for it until its
+    /// lane is reported as down.
+    private var isLaneOpening: Bool {
+        living.contains { peer in
+            index(of: peer).flatMap { lanes[$0].epoch } == nil && !departed.contains(peer) && !watch.isDown(peer)
         }
     }
 
@@ -202,6 +210,7 @@ package struct Replication {
         let isStalled = syncedRecords.isStalled(for: settings.stallInterval, at: turn.now)
         for index in lanes.indices { advance(index, digest: isStalled ? ~digest : digest, in: &turn) }
         watchLanes(in: &turn)
+        confirmAnnouncements(in: &turn)
         pulls.expire(after: settings.pullTimeout, at: turn.now)
         pullRecords(in: &turn)
         for node in gaps.nodes {

@@ -95,6 +95,21 @@ struct PeerMessageTests {
         #expect(bench.left.confirmed == [7, 8, 9])
     }
 
+    @Test("wait with that confirmation for a living peer without a lane, until the lane is reported as down")
+    func confirmationWithoutLane() throws {
+        var node = LaneEnd(node: 1)
+        let changes = [try responder("a")]
+        node.act {
+            $0.reachable(NodeID(rawValue: 2), true, in: &$1)
+            $0.announced(changes, in: &$1)
+            $0.confirmAnnouncements(loop: 0, id: 7, in: &$1)
+        }
+        node.advance(to: .zero)
+        #expect(node.confirmed.isEmpty)
+        node.advance(to: .zero + ReplicationSettings().outageInterval)
+        #expect(node.confirmed == [7])
+    }
+
     @Test("are not announced to a peer of an earlier version, which counts the same changes nevertheless")
     func earlierVersion() throws {
         var bench = bench(rightVersions: WireVersions(3...3))

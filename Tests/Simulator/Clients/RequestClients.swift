@@ -16,10 +16,10 @@ package final class RequestClients {
         self.topic = topic
     }
 
-    /// Connects a responder to a running node.
-    package func join(on node: Int) {
+    /// Connects a responder to a running node. Calls `subscribed` when the node confirms the subscription.
+    package func join(on node: Int, subscribed: @escaping () -> Void = {}) {
         guard let front = world.nodes[node].process?.front else { return }
-        let responder = Responder(topic: topic)
+        let responder = Responder(topic: topic, subscribed: subscribed)
         responders.append(responder)
         responder.connection = front.accept(responder)
     }
@@ -49,18 +49,22 @@ package final class RequestClients {
 
 private final class Responder: VirtualPeer {
     private let topic: TopicName
+    private let subscribed: () -> Void
     var connection: VirtualConnection? {
         didSet {
-            connection?.send(#"{"method":"subscribe","attributes":{"topicName":"\#(topic)","respond":true}}"#)
+            connection?.send(#"{"id":"s","method":"subscribe","attributes":{"topicName":"\#(topic)","respond":true}}"#)
         }
     }
 
-    init(topic: TopicName) {
+    init(topic: TopicName, subscribed: @escaping () -> Void) {
         self.topic = topic
+        self.subscribed = subscribed
     }
 
     func received(_ text: [UInt8], on connection: VirtualConnection) {
-        guard let frame = try? JSONView(parsing: text), let number = frame["replyTo"]?.string else { return }
+        guard let frame = try? JSONView(parsing: text) else { return }
+        if frame["id"]?.string == "s", frame["ok"]?.bool == true { subscribed() }
+        guard let number = frame["replyTo"]?.string else { return }
         connection.send(#"{"method":"reply","attributes":{"replyTo":"\#(number)","message":1}}"#)
     }
 

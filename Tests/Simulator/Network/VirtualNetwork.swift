@@ -35,6 +35,8 @@ package struct VirtualNetwork {
     /// partition.
     package var sides: [Int: Int] = [:]
     private var cuts: Set<Way> = []
+    /// Two nodes that exchange gossip, but no bus packets.
+    package var blockedBus: Set<Int> = []
     private var lastArrival: [Way: MonotonicTime] = [:]
     private var stalls: [Way: Stall] = [:]
     private var random: RandomSource
@@ -52,6 +54,7 @@ package struct VirtualNetwork {
     package mutating func heal() {
         sides = [:]
         cuts = []
+        blockedBus = []
         conditions = Conditions()
     }
 
@@ -94,6 +97,7 @@ package struct VirtualNetwork {
     mutating func arrivals(_ channel: Channel, from: Int, to: Int, at now: MonotonicTime) -> [MonotonicTime] {
         switch channel {
         case .bus:
+            guard !(blockedBus.contains(from) && blockedBus.contains(to)) else { return [] }
             guard !isStalled(Way(from: from, to: to), at: now) else { return [] }
             guard !random.chance(conditions.busLoss) else { return [] }
             let way = Way(from: from, to: to)

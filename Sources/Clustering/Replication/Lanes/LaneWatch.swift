@@ -29,6 +29,9 @@ struct LaneWatch {
         return isDue ? .down : nil
     }
 
+    /// Whether the lane to a peer has been reported as down.
+    func isDown(_ peer: NodeID) -> Bool { outages[peer]?.isTold == true }
+
     /// Forgets all members that are not in `living`. The lane to a dead member does not matter.
     mutating func keep(_ living: Set<NodeID>) {
         guard !outages.isEmpty else { return }
