@@ -106,6 +106,11 @@ package struct ControlPlane {
     /// All members including this node, sorted by id.
     package var members: [Member] { membership.members }
 
+    /// The living members whose disks accept records. These members run the schedules.
+    package var writableMembers: [NodeID] {
+        members.filter { $0.state.isLiving && replication.isWritable($0.id) }.map(\.id)
+    }
+
     package mutating func handle(
         _ input: Input, at now: MonotonicTime, ledger: any ReplicaLedger, into effects: inout [Effect]
     ) {

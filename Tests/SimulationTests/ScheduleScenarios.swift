@@ -53,6 +53,33 @@ struct ScheduleScenarios {
         }
     }
 
+    @Test("go to another node while a node's disk is full")
+    func fullDisk() {
+        SimulationSeeds.run { world in
+            world.startCluster(of: 3)
+            world.create(topic, on: 0)
+            world.schedule(.created(schedule("a")), on: 0)
+            world.run(for: .seconds(1))
+            var schedulers: [Scheduler?] = Array(repeating: nil, count: 3)
+            func fires(within seconds: Int) -> Bool {
+                var count = 0
+                for _ in 0..<4 * seconds {
+                    count += world.fire(&schedulers, into: topic).count
+                    world.run(for: .milliseconds(250))
+                }
+                return count > 0
+            }
+            for node in world.nodes {
+                node.storage.capacity = 0
+                _ = fires(within: 4)
+                guard fires(within: 2) else { return ["nothing runs while the disk of node \(node.index) is full"] }
+                node.storage.capacity = .max
+                _ = fires(within: 2)
+            }
+            return world.recoverAndCheck()
+        }
+    }
+
     @Test("that were created and removed during a partition are the same on all nodes afterwards")
     func converging() {
         SimulationSeeds.run { world in

@@ -318,6 +318,13 @@ package struct Replication {
             unreceivedBytes: window.unreceivedBytes)
     }
 
+    /// Whether a node can store records, as far as this node knows. A peer that cannot keeps sending frames, but grants
+    /// no credit.
+    func isWritable(_ node: NodeID) -> Bool {
+        guard node != own.node else { return isAccepting }
+        return index(of: node).map { lanes[$0].lastHeard - lanes[$0].lastCredit < settings.noCreditLimit } ?? true
+    }
+
     /// The size of the buffered out-of-order records from a peer's memory topics, in bytes.
     package func earlyBytes(of peer: NodeID) -> Int { gaps.earlyBytes(of: peer) }
 

@@ -26,6 +26,8 @@ package struct ReplicationSettings: Sendable {
     package var stallInterval: Duration = .seconds(1)
     /// How long a lane may be silent in one direction before event loops stop sending work to the peer.
     package var silenceLimit: Duration = .seconds(2)
+    /// How long a peer may grant no credit before other nodes take over its schedules.
+    package var noCreditLimit: Duration = .seconds(2)
     /// How long one direction of a lane may be silent before the connection is replaced. This is also the timeout of
     /// each new connection.
     ///

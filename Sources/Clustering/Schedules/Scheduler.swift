@@ -44,7 +44,7 @@ package struct Scheduler {
     ///
     /// - Parameters:
     ///   - schedules: all existing schedules.
-    ///   - living: the members that are considered alive, including this node.
+    ///   - living: the members that are considered alive and can write to their disks.
     package mutating func advance(to now: WallTime, schedules: [Schedule], living: [NodeID]) -> [Firing] {
         var firings: [Firing] = []
         var next: [String: WallTime] = [:]

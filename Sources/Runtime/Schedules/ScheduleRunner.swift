@@ -45,7 +45,7 @@ final class ScheduleRunner: Sendable {
         guard !schedules.isEmpty else { return }
         let living: [NodeID]
         do {
-            living = try await engine.control.inspect { plane, _ in plane.members.filter(\.state.isLiving).map(\.id) }
+            living = try await engine.control.inspect { plane, _ in plane.writableMembers }
         } catch {
             return
         }

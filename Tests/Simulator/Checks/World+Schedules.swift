@@ -28,7 +28,7 @@ extension World {
             var scheduler = schedulers[index] ?? Scheduler(own: process.identity.origin.node)
             let firings = scheduler.advance(
                 to: node.wall, schedules: process.ledger.registry.liveSchedules,
-                living: process.plane.members.filter(\.state.isLiving).map(\.id))
+                living: process.plane.writableMembers)
             for firing in firings {
                 scheduler.finished(firing.schedule.id)
                 let id = firing.schedule.firingID(due: firing.due)

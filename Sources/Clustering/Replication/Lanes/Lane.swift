@@ -29,6 +29,8 @@ struct Lane {
     /// peer alive.
     var isSilent = false
     private(set) var lastHeard: MonotonicTime
+    /// When the peer last granted credit.
+    private(set) var lastCredit: MonotonicTime
     private var lastPulse: MonotonicTime
     private var lastReconnect: MonotonicTime
 
@@ -38,6 +40,7 @@ struct Lane {
         self.version = version
         window = SendWindow(at: now)
         lastHeard = now
+        lastCredit = now
         lastPulse = now
         lastReconnect = now
     }
@@ -84,6 +87,7 @@ struct Lane {
             told.received(presence: presence)
         }
         window.credit = frame.credit
+        if frame.credit > 0 { lastCredit = now }
     }
 
     /// Checks which versions of this node's announcements the peer says it has.
