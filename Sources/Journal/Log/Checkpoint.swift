@@ -122,9 +122,11 @@ enum SealedFile {
             throw .unknownVersion(found: UInt8(clamping: found), known: versions.upperBound)
         }
         guard try reader.u64() == UInt64(bytes.count - headerSize) else { throw .truncated }
-        let content = Array(bytes[headerSize...])
-        guard try reader.u32() == CRC32C.checksum(content) else { throw .invalid("the checksum") }
-        return (content[...], version)
+        let content = bytes[headerSize...]
+        guard try reader.u32() == content.withUnsafeBytes({ CRC32C.checksum($0) }) else {
+            throw .invalid("the checksum")
+        }
+        return (content, version)
     }
 
     /// Replaces a file atomically: after a crash, either the old or the new content is there.

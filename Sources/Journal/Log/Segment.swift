@@ -2,7 +2,7 @@ import Model
 
 /// What the log keeps in memory about one segment file.
 package struct Segment: Sendable {
-    /// The segment's number, from 1; valid only within this process. Numbers ascend with `firstSequence`.
+    /// The segment's number, from 1; valid until the indexes are rebuilt. Numbers ascend with `firstSequence`.
     package let number: UInt32
     /// The sequence in the file's name. No record in the file has a lower one.
     package let firstSequence: UInt64

@@ -43,7 +43,7 @@ package struct Segments: Sendable {
         append(Segment(number: nextNumber, firstSequence: firstSequence, size: size))
     }
 
-    /// Adds an active segment that has the number ``nextNumber``.
+    /// Adds an active segment whose number is at least ``nextNumber``.
     mutating func append(_ segment: Segment) {
         indexes[segment.number] = all.count
         all.append(segment)

@@ -96,6 +96,44 @@ struct ClosedLogTests {
         #expect(try log.history().sequences.contains(late.sequence) == false)
     }
 
+    @Test("loads its indexes after compaction has deleted the first segments")
+    mutating func compacted() throws {
+        var before = try Log.open(storage, settings: .small).log
+        try before.store([author.creation(retention: Retention(messages: 300))])
+        for _ in 0..<50 { try before.store((0..<10).map { _ in author.message(id: "m\(author.sequence)") }) }
+        #expect(try before.compact(at: .at(2_000)).dropped > 0)
+        try before.close()
+        let reads = storage.reads
+        var log = try Log.open(storage, settings: .small, at: .at(600_000)).log
+        #expect(storage.reads - reads < 12)
+        expectSame(try answers(&log), try answers(&before))
+        try log.store((400..<410).map { author.message(.second, time: 1_500, id: "m\($0)") })
+        #expect(try log.history().messages.allSatisfy { $0.record.origin == .first })
+    }
+
+    @Test("survives indexes with wrong content and correct checksums")
+    mutating func forged() throws {
+        _ = try closed()
+        var files = storage.contents
+        let original = try #require(files["index.roost"])
+        // A part's header has 24 bytes, and ends with the content's length and checksum.
+        func content(at header: Int) -> Range<Int> {
+            header + 24..<header + 24 + original[header + 12..<header + 20].reduce(0) { $0 << 8 | Int($1) }
+        }
+        let topic = content(at: content(at: 0).upperBound)
+        for position in stride(from: topic.lowerBound, to: topic.upperBound, by: 7) {
+            var bytes = original
+            bytes[position] = [0, 0x40, 0xFF][position % 3]
+            var checksum = ByteWriter()
+            checksum.u32(CRC32C.checksum(Array(bytes[topic])))
+            bytes.replaceSubrange(topic.lowerBound - 4..<topic.lowerBound, with: checksum.bytes)
+            files["index.roost"] = bytes
+            var log = try Log.open(MemoryStorage(files), settings: .small, at: .at(600_000)).log
+            try log.store([author.message(.third, time: 1_600, id: "m39")])
+            _ = try (log.follow(), log.history(), log.compact(at: .at(100_000)))
+        }
+    }
+
     @Test("reads its segments if the indexes are damaged or belong to other segments")
     mutating func distrust() throws {
         var before = try closed()

@@ -12,6 +12,21 @@ struct PackedListTests {
         var columns: Columns { Columns { values[$0] } }
     }
 
+    @Test(
+        "is stored and loaded, and refuses a number outside its column's range", arguments: [3, 128, 1_000] as [UInt64])
+    func coding(count: UInt64) throws {
+        var list = PackedList((0..<count).map { Row(Array($0..<$0 + 10)) })
+        _ = list.removeFirst()
+        var writer = ByteWriter()
+        list.encode(into: &writer)
+        func load(below limit: UInt64) throws -> [Row] {
+            var reader = ByteReader(writer.bytes)
+            return Array(try PackedList<Row>(from: &reader, valid: [(2, 0..<limit)]))
+        }
+        #expect(try load(below: count + 2) == Array(list))
+        #expect(throws: FormatError.self) { try load(below: count + 1) }
+    }
+
     @Test("behaves like an array, with numbers of every width", arguments: 1...20 as ClosedRange<UInt64>)
     func likeAnArray(seed: UInt64) {
         var random = RandomSource(seed: seed)

@@ -8,7 +8,7 @@ import Model
 enum IndexFile {
     static let name = "index.roost"
     private static let magic: [UInt8] = Array("ROOSTIDX".utf8)
-    private static let version: UInt8 = 1
+    private static let version: UInt8 = 2
     /// The length of the header before each part.
     private static let headerSize = 24
 
@@ -79,15 +79,17 @@ extension Log {
         head.u64(deduplication.secret.high)
         recentIDs.encode(into: &head)
         head.varint(UInt64(segments.order.count))
-        for segment in segments.all { segment.encode(into: &head) }
+        for segment in segments.all {
+            head.varint(UInt64(segment.number))
+            segment.encode(into: &head)
+        }
         head.varint(UInt64(kept.count))
         try IndexFile.append(head, in: storage)
-        let numbers = Dictionary(uniqueKeysWithValues: zip(segments.order, UInt32(1)...))
         for (key, topic) in kept.sorted(by: { ($0.key.name, $0.key.generation) < ($1.key.name, $1.key.generation) }) {
             var part = ByteWriter(reservingCapacity: 256 + 16 * topic.count)
             part.string(key.name.text)
             part.varint(UInt64(key.generation))
-            topic.encode(into: &part, segments: numbers)
+            topic.encode(into: &part)
             try IndexFile.append(part, in: storage)
         }
     }
@@ -126,16 +128,16 @@ extension Recovery {
             restored.deduplication.secret = secret
             restored.recentIDs = try MessageIDTimeIndex(from: &head)
             for _ in 0..<(try head.count(upTo: head.remaining)) {
-                restored.segments.append(try Segment(from: &head, number: restored.segments.nextNumber))
+                let number = UInt32(try head.count(upTo: Int(Int32.max)))
+                guard number >= restored.segments.nextNumber else { return nil }
+                restored.segments.append(try Segment(from: &head, number: number))
             }
-            let sizes = restored.segments.all.map(\.size)
             guard try isUnchanged(restored, names) else { return nil }
             for _ in 0..<(try head.count(upTo: .max)) {
                 guard var part = try parts.next() else { return nil }
                 let name = try part.topicName()
                 let key = TopicGeneration(name: name, generation: try part.generation())
-                restored.topics[key] = try MessageIndex(
-                    from: &part, deduplication: restored.deduplication, segments: sizes)
+                restored.topics[key] = try MessageIndex(from: &part, deduplication: restored.deduplication)
             }
         } catch let error as StorageError {
             throw error

@@ -35,9 +35,6 @@ struct DuplicateIndex: Sendable {
     /// Maps a copy's local sequence to its key, for messages with more than one copy.
     private var several: [UInt64: UInt64] = [:]
 
-    /// The number of keys.
-    var count: Int { groups.count + singles.count }
-
     /// The number of keys that use memory. ``prune(where:)`` frees those that are no longer needed.
     var allocatedCount: Int { groups.count + singles.allocatedCount }
 
@@ -150,7 +147,9 @@ struct DuplicateIndex: Sendable {
 extension DuplicateIndex {
     /// Encodes all copies. ``init(from:origins:)`` reads them.
     func encode(into writer: inout ByteWriter) {
-        func encode(_ key: UInt64, _ copies: some Collection<Copy>) {
+        singles.encode(into: &writer)
+        writer.varint(UInt64(groups.count))
+        for (key, copies) in groups {
             writer.u64(key)
             writer.varint(UInt64(copies.count))
             for copy in copies {
@@ -161,13 +160,11 @@ extension DuplicateIndex {
                 writer.u8((copy.isGone ? 1 : 0) | (several[copy.sequence] == nil ? 0 : 2))
             }
         }
-        writer.varint(UInt64(count))
-        for (key, copies) in groups { encode(key, copies) }
-        for (key, copy) in singles.all { encode(key, CollectionOfOne(copy)) }
     }
 
     /// - Parameter origins: the origin of each partition, by number.
     init(from reader: inout ByteReader, origins: [Origin]) throws(FormatError) {
+        singles = try SingleCopies(from: &reader, partitions: origins.count)
         let count = try reader.count(upTo: reader.remaining)
         for _ in 0..<count {
             let key = try reader.u64()
@@ -184,49 +181,42 @@ extension DuplicateIndex {
                         isGone: flags & 1 != 0))
                 if flags & 2 != 0 { several[sequence] = key }
             }
-            if copies.count == 1, !copies[0].isGone, several[copies[0].sequence] == nil {
-                singles.insert(copies[0], for: key)
-            } else {
-                groups[key] = copies
-            }
+            groups[key] = copies
         }
     }
 }
 
 /// One copy for each key, compressed.
 private struct SingleCopies: Sendable {
-    private var keys = OrderedSet<UInt64>()
+    private var keys = HashList()
     /// In the order of `keys`. A removed copy stays here and is marked as gone.
     private var copies = PackedList<Row>()
     /// The origins of the copies. A row stores an index, which is much shorter.
     private var origins = OrderedSet<Origin>()
-    private(set) var count = 0
 
     private struct Row: Packable {
         let columns: Columns
     }
 
-    var allocatedCount: Int { keys.count }
+    var allocatedCount: Int { keys.all.count }
 
     var all: some Sequence<(key: UInt64, copy: DuplicateIndex.Copy)> {
-        keys.indices.lazy.map { (key: keys[$0], copy: copy(at: $0)) }.filter { !$0.copy.isGone }
+        keys.all.indices.lazy.map { (key: keys.all[$0], copy: copy(at: $0)) }.filter { !$0.copy.isGone }
     }
 
     mutating func insert(_ copy: DuplicateIndex.Copy, for key: UInt64) {
         let (isNew, index) = keys.append(key)
-        if isNew || self.copy(at: index).isGone { count += 1 }
         let row = row(for: copy)
         if isNew { copies.append(row) } else { copies[index] = row }
     }
 
     mutating func remove(_ key: UInt64) -> DuplicateIndex.Copy? {
-        guard let index = keys.firstIndex(of: key) else { return nil }
+        guard let index = keys.index(of: key) else { return nil }
         let copy = copy(at: index)
         guard !copy.isGone else { return nil }
         var gone = copy
         gone.isGone = true
         copies[index] = row(for: gone)
-        count -= 1
         return copy
     }
 
@@ -251,5 +241,21 @@ private struct SingleCopies: Sendable {
         return DuplicateIndex.Copy(
             partition: Int(row[0]), sequence: row[1], offset: row[2], time: HybridTime(rawValue: row[3] << 16 | row[4]),
             origin: origins[Int(row[5])], isGone: row[6] != 0)
+    }
+}
+
+extension SingleCopies {
+    func encode(into writer: inout ByteWriter) {
+        writer.varint(UInt64(origins.count))
+        for origin in origins { writer.origin(origin) }
+        keys.encode(into: &writer)
+        copies.encode(into: &writer)
+    }
+
+    init(from reader: inout ByteReader, partitions: Int) throws(FormatError) {
+        for _ in 0..<(try reader.count(upTo: reader.remaining)) { origins.append(try reader.origin()) }
+        keys = try HashList(from: &reader)
+        copies = try PackedList(from: &reader, valid: [(0, 0..<UInt64(partitions)), (5, 0..<UInt64(origins.count))])
+        guard copies.count == keys.all.count else { throw .invalid("number of message ids") }
     }
 }

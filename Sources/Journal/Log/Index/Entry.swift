@@ -52,6 +52,11 @@ extension Entry: Packable {
         static let segment = 5
     }
 
+    /// Limits the sequence and the offset, and the numbers that must fit into 32 or 8 bits.
+    static let validColumns: [ValidColumn] =
+        [(0, 1..<ByteReader.ordinalLimit), (3, 1..<ByteReader.ordinalLimit), (9, 0..<256)]
+        + (5...8).map { (column: Int) -> ValidColumn in (column, 0..<0x1_0000_0000) }
+
     // The fields, arranged to compress well. The time is split into milliseconds and a counter, which is usually small.
     // The frame size is stored minus the payload size, because that difference hardly varies.
     var columns: Columns {

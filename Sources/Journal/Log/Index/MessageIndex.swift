@@ -283,7 +283,7 @@ struct MessageIndex: Sendable {
 
     private mutating func forget(_ entry: Entry) {
         count -= 1
-        bytes -= UInt64(entry.payloadSize)
+        bytes -= min(bytes, UInt64(entry.payloadSize))
         if entry.expiry != .max, !entry.flags.contains(.expired) { expiring -= 1 }
         if entry.flags.contains(.hasCopies) { apply(duplicates.markGone(entry.sequence, window: window)) }
     }
@@ -384,22 +384,22 @@ struct MessageIndex: Sendable {
 }
 
 extension MessageIndex {
-    /// Encodes the index. ``init(from:deduplication:segments:)`` reads it.
-    func encode(into writer: inout ByteWriter, segments: [UInt32: UInt32]) {
+    /// Encodes the index. ``init(from:deduplication:)`` reads it.
+    func encode(into writer: inout ByteWriter) {
         writer.varint(UInt64(partitions.count))
-        for partition in partitions { partition.encode(into: &writer, segments: segments) }
+        for partition in partitions { partition.encode(into: &writer) }
         for number in [UInt64(count), bytes, UInt64(expiring)] { writer.varint(number) }
         duplicates.encode(into: &writer)
         rows.encode(into: &writer)
     }
 
-    init(from reader: inout ByteReader, deduplication: Deduplication, segments: [Int]) throws(FormatError) {
+    init(from reader: inout ByteReader, deduplication: Deduplication) throws(FormatError) {
         self.init(deduplication: deduplication)
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
-            restore(try PartitionIndex(from: &reader, segments: segments))
+            restore(try PartitionIndex(from: &reader))
         }
         count = try reader.count(upTo: .max)
-        bytes = try reader.varint()
+        bytes = try reader.ordinal()
         expiring = try reader.count(upTo: count)
         guard count == partitions.reduce(0, { $0 + $1.count }) else { throw .invalid("number of messages") }
         duplicates = try DuplicateIndex(from: &reader, origins: partitions.map(\.partition.origin))

@@ -1,3 +1,5 @@
+import Model
+
 /// A value that consists of up to ten numbers, so that a ``PackedList`` can compress it.
 package protocol Packable: Sendable {
     /// The numbers. Unused columns are 0, and need no memory.
@@ -50,7 +52,7 @@ package struct PackedBlock: Sendable {
         var columns = lowest
         var bit = row * Int(rowWidth)
         for column in columns.indices where widths[column] > 0 {
-            columns[column] &+= UInt64(truncatingIfNeeded: pair(at: bit >> 6) &>> UInt128(bit & 63)) & mask(column)
+            columns[column] = number(in: column, at: bit)
             bit += Int(widths[column])
         }
         return columns
@@ -75,7 +77,45 @@ package struct PackedBlock: Sendable {
         }
     }
 
+    private func number(in column: Int, at bit: Int) -> UInt64 {
+        lowest[column] &+ (UInt64(truncatingIfNeeded: pair(at: bit >> 6) &>> UInt128(bit & 63)) & mask(column))
+    }
+
     private func pair(at word: Int) -> UInt128 { UInt128(words[word]) | UInt128(words[word + 1]) &<< 64 }
 
     private func mask(_ column: Int) -> UInt64 { ~(UInt64.max << widths[column]) }
 }
+
+extension PackedBlock {
+    /// Encodes the block without unpacking it. ``init(from:rows:valid:)`` reads it.
+    func encode(into writer: inout ByteWriter) {
+        for column in widths.indices {
+            writer.varint(lowest[column])
+            writer.u8(widths[column])
+        }
+        writer.array(words)
+    }
+
+    /// - Parameter valid: the numbers that each column may contain.
+    init(from reader: inout ByteReader, rows: Int, valid: [ValidColumn]) throws(FormatError) {
+        lowest = Packable.Columns(repeating: 0)
+        for column in widths.indices {
+            lowest[column] = try reader.varint()
+            widths[column] = UInt8(try reader.count(upTo: UInt64.bitWidth))
+            rowWidth += UInt16(widths[column])
+        }
+        words = try reader.array()
+        guard words.count == rows * Int(rowWidth) / 64 + 2 else { throw .invalid("length of a block") }
+        for (column, range) in valid {
+            // Usually the bounds are enough, and no row must be read.
+            if range.contains(lowest[column]), range.contains(bounds(ofColumn: column).upperBound) { continue }
+            let start = (0..<column).reduce(0) { $0 + Int(widths[$1]) }
+            for row in 0..<rows where !range.contains(number(in: column, at: row * Int(rowWidth) + start)) {
+                throw .invalid("number in a block")
+            }
+        }
+    }
+}
+
+/// A column, and the numbers that a file may contain in it.
+package typealias ValidColumn = (column: Int, range: Range<UInt64>)

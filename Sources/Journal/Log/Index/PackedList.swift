@@ -1,4 +1,5 @@
 import DequeModule
+import Model
 
 /// A list that compresses its elements in blocks. Elements with values similar to those of their neighbours need only a
 /// few bytes.
@@ -135,5 +136,37 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
             if number < blocks[middle].numbers.lowerBound { high = middle - 1 } else { low = middle }
         }
         return (low, number - blocks[low].numbers.lowerBound)
+    }
+}
+
+extension PackedList {
+    /// Encodes the list without unpacking its blocks. ``init(from:valid:)`` reads it.
+    package func encode(into writer: inout ByteWriter) {
+        writer.varint(UInt64(blocks.count))
+        for (numbers, rows) in blocks {
+            writer.varint(UInt64(numbers.count))
+            rows.encode(into: &writer)
+        }
+        if let first = blocks.first { writer.varint(UInt64(packed.lowerBound - first.numbers.lowerBound)) }
+        writer.varint(UInt64(tail.count))
+        for element in tail {
+            let columns = element.columns
+            for column in columns.indices { writer.varint(columns[column]) }
+        }
+    }
+
+    /// - Parameter valid: the numbers that each column may contain. Columns that are not listed may contain any.
+    package init(from reader: inout ByteReader, valid: [ValidColumn]) throws(FormatError) {
+        for _ in 0..<(try reader.count(upTo: reader.remaining)) {
+            let rows = try reader.index(in: 1..<Self.blockSize + 1)
+            append(try PackedBlock(from: &reader, rows: rows, valid: valid), count: rows)
+        }
+        if let first = blocks.first { packed = packed.dropFirst(try reader.index(in: first.numbers)) }
+        for _ in 0..<(try reader.count(upTo: Self.blockSize)) {
+            var columns = Packable.Columns(repeating: 0)
+            for column in columns.indices { columns[column] = try reader.varint() }
+            for (column, range) in valid where !range.contains(columns[column]) { throw .invalid("number in a list") }
+            tail.append(Element(columns: columns))
+        }
     }
 }

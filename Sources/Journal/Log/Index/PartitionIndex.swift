@@ -174,10 +174,8 @@ struct PartitionIndex: Sendable {
 }
 
 extension PartitionIndex {
-    /// Encodes the partition. ``init(from:segments:)`` reads it.
-    ///
-    /// - Parameter segments: maps each segment's in-memory number to its number in the file.
-    func encode(into writer: inout ByteWriter, segments: [UInt32: UInt32]) {
+    /// Encodes the partition. ``init(from:)`` reads it.
+    func encode(into writer: inout ByteWriter) {
         writer.origin(partition.origin)
         writer.varint(UInt64(partition.generation))
         for number in [head, lastTime.rawValue, lastSequence, droppedThrough, droppedSequence] { writer.varint(number) }
@@ -186,27 +184,10 @@ extension PartitionIndex {
             writer.varint(range.lowerBound)
             writer.varint(range.upperBound)
         }
-        writer.varint(UInt64(count))
-        // Ascending values are stored as differences.
-        var last: (sequence: UInt64, time: UInt64, offset: UInt64) = (0, 0, 0)
-        var segment: (number: UInt32, inFile: UInt32) = (0, 0)
-        for entry in storage {
-            if entry.segment != segment.number { segment = (entry.segment, segments[entry.segment] ?? 0) }
-            writer.varint(entry.sequence &- last.sequence)
-            writer.varint(entry.time.rawValue &- last.time)
-            writer.varint(entry.offset &- last.offset)
-            writer.varint(entry.expiry == .max ? 0 : UInt64(bitPattern: entry.expiry) &+ 1)
-            writer.varint(UInt64(segment.inFile))
-            writer.varint(UInt64(entry.position))
-            writer.varint(UInt64(entry.size))
-            writer.varint(UInt64(entry.payloadSize))
-            writer.u8(entry.flags.rawValue)
-            last = (entry.sequence, entry.time.rawValue, entry.offset)
-        }
+        storage.encode(into: &writer)
     }
 
-    /// - Parameter segments: the lengths of the segments. Segment 1 in the file is at index 0.
-    init(from reader: inout ByteReader, segments: [Int]) throws(FormatError) {
+    init(from reader: inout ByteReader) throws(FormatError) {
         let origin = try reader.origin()
         partition = Partition(origin: origin, generation: try reader.generation())
         head = try reader.ordinal()
@@ -219,35 +200,6 @@ extension PartitionIndex {
             guard lower <= upper else { throw .invalid("range of lost offsets") }
             lost.append(lower...upper)
         }
-        let count = try reader.count(upTo: reader.remaining)
-        var last: (sequence: UInt64, time: UInt64, offset: UInt64) = (0, 0, 0)
-        for _ in 0..<count {
-            last.sequence &+= try reader.varint()
-            last.time &+= try reader.varint()
-            last.offset &+= try reader.varint()
-            let expiry = try reader.varint()
-            let segment = try reader.index(in: 1..<segments.count + 1)
-            let length = segments[segment - 1]
-            let (position, size) = (try reader.count(upTo: length), try reader.count(upTo: length))
-            let payloadSize = try reader.count(upTo: length)
-            guard last.sequence < ByteReader.ordinalLimit, last.offset < ByteReader.ordinalLimit,
-                position + size <= length
-            else { throw .invalid("place of a message") }
-            storage.append(
-                Entry(
-                    sequence: last.sequence, time: HybridTime(rawValue: last.time), offset: last.offset,
-                    expiry: expiry == 0 ? .max : Int64(bitPattern: expiry &- 1), segment: UInt32(segment),
-                    position: UInt32(position), size: UInt32(size), payloadSize: UInt32(payloadSize),
-                    flags: Entry.Flags(rawValue: try reader.u8())))
-        }
-    }
-}
-
-extension ByteReader {
-    /// Reads a varint that must be in `range`.
-    mutating func index(in range: Range<Int>) throws(FormatError) -> Int {
-        let index = try count(upTo: .max)
-        guard range.contains(index) else { throw .invalid("index") }
-        return index
+        storage = try PackedList(from: &reader, valid: Entry.validColumns)
     }
 }

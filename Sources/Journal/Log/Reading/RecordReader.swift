@@ -27,6 +27,7 @@ struct RecordReader {
         guard let segment = log.segments.find(entry.segment) else { return nil }
         let position = Int(entry.position)
         let size = Int(entry.size)
+        guard position + size <= segment.size else { return nil }
         if windowSegment != entry.segment || position < windowStart || position + size > windowStart + window.count {
             window = try log.storage.read(segment.name, at: position, count: max(size, Self.windowSize))
             windowCount += 1

@@ -1,0 +1,28 @@
+import Model
+
+extension ByteWriter {
+    /// Appends an array as it is in memory. All supported processors are little-endian.
+    mutating func array(_ numbers: [some FixedWidthInteger & BitwiseCopyable]) {
+        numbers.withUnsafeBytes { run($0) }
+    }
+}
+
+extension ByteReader {
+    /// Reads what ``ByteWriter/array(_:)`` wrote, with a single copy.
+    mutating func array<Number: FixedWidthInteger & BitwiseCopyable>() throws(FormatError) -> [Number] {
+        let bytes = try run()
+        let (count, rest) = bytes.count.quotientAndRemainder(dividingBy: MemoryLayout<Number>.stride)
+        guard rest == 0 else { throw .invalid("length of an array") }
+        return [Number](unsafeUninitializedCapacity: count) { buffer, initialized in
+            bytes.withUnsafeBytes { UnsafeMutableRawBufferPointer(buffer).copyMemory(from: $0) }
+            initialized = count
+        }
+    }
+
+    /// Reads a varint that must be in `range`.
+    mutating func index(in range: Range<Int>) throws(FormatError) -> Int {
+        let index = try count(upTo: .max)
+        guard range.contains(index) else { throw .invalid("index") }
+        return index
+    }
+}
