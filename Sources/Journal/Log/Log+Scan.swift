@@ -16,12 +16,34 @@ extension Log {
 
     /// Reads one origin's records in log order, together with the ranges of journal positions that no longer exist.
     package mutating func scan(_ scan: JournalRead) throws(StorageError) -> JournalChunk {
-        let progress = try read(scan)
+        try chunk(for: scan) { [storage] segment, position, length throws(StorageError) in
+            try SegmentStep(of: segment, at: position, length: length, in: storage)
+        }
+    }
+
+    /// Like ``scan(_:)``, but without disk access. The chunk ends where the buffer ends.
+    package mutating func scan(_ scan: JournalRead, from buffer: ScanBuffer?) throws(StorageError) -> ScanOutcome {
+        var ticket: ScanTicket?
+        var hasStarted = false
+        let chunk = try chunk(for: scan) { segment, position, length in
+            let step = buffer?.step(of: segment, at: position, length: length)
+            if step == nil, !hasStarted { ticket = ScanTicket(segment: segment, position: position, scan: scan) }
+            hasStarted = true
+            return step
+        }
+        return ticket.map(ScanOutcome.needsDisk) ?? .chunk(chunk)
+    }
+
+    /// Returns a part of a segment, or nil to end the chunk.
+    private typealias StepSource = (Segment, _ position: Int, _ length: Int) throws(StorageError) -> SegmentStep?
+
+    private mutating func chunk(for scan: JournalRead, from source: StepSource) throws(StorageError) -> JournalChunk {
+        let progress = try read(scan, from: source)
         if let number = progress.suspect, repairs.isEnabled { markSuspect(number) }
         return progress.chunk
     }
 
-    private func read(_ scan: JournalRead) throws(StorageError) -> ScanProgress {
+    private func read(_ scan: JournalRead, from source: StepSource) throws(StorageError) -> ScanProgress {
         var progress = ScanProgress(chunk: JournalChunk(next: max(scan.from, 1)), positions: scan.after)
         var left = scan.byteLimit
         if progress.chunk.next <= cache.floor {
@@ -31,7 +53,8 @@ extension Log {
                 guard segment.lastSequence >= progress.chunk.next else { continue }
                 if progress.chunk.next > cache.floor { break }
                 if hasNewRecords(segment, for: scan.origin, after: progress.positions) {
-                    guard try scanSegment(segment, for: scan, into: &progress, left: &left, budget: &budget) else {
+                    guard try scanSegment(segment, source, for: scan, into: &progress, left: &left, budget: &budget)
+                    else {
                         return progress
                     }
                 }
@@ -52,13 +75,13 @@ extension Log {
 
     /// Scans one segment. Returns false if a limit was reached.
     private func scanSegment(
-        _ segment: Segment, for scan: JournalRead, into progress: inout ScanProgress, left: inout Int, budget: inout Int
+        _ segment: Segment, _ source: StepSource, for scan: JournalRead, into progress: inout ScanProgress,
+        left: inout Int, budget: inout Int
     ) throws(StorageError) -> Bool {
         var position = segment.start(for: progress.chunk.next)
         var length = RecordReader.windowSize
         while position < segment.size {
-            guard budget > 0 else { return false }
-            let step = try SegmentStep(of: segment, at: position, length: length, in: storage)
+            guard budget > 0, let step = try source(segment, position, length) else { return false }
             budget -= max(1, step.bytes.count)
             for each in step.found {
                 if case .damage(let range) = each, repairs.isEnabled, !segment.isKnownDamaged(range) {
@@ -87,7 +110,7 @@ extension Log {
     }
 
     /// Reads the origin from an encoded record, where it follows the version and the kind.
-    private static func origin(of bytes: [UInt8], _ range: Range<Int>) -> Origin? {
+    static func origin(of bytes: [UInt8], _ range: Range<Int>) -> Origin? {
         guard range.count >= 18 else { return nil }
         return bytes.withUnsafeBytes { bytes in
             Origin(

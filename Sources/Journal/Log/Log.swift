@@ -6,7 +6,7 @@ import Model
 /// another thread: ``nextSync()`` returns what to sync, and ``synced(_:)`` reports that the sync is done.
 package struct Log: Sendable {
     package let settings: LogSettings
-    let storage: any Storage
+    package let storage: any Storage
     var segments = Segments()
     var topics: [TopicGeneration: MessageIndex] = [:]
     var cache = RecordCache()

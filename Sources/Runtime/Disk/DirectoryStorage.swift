@@ -123,7 +123,8 @@ package final class DirectoryStorage: Storage {
     }
 
     package func remove(_ name: String) throws(StorageError) {
-        open.withLock { $0[name] = nil }
+        // Close last. Otherwise a reader could open the file again, and its space would never be freed.
+        defer { _ = open.withLock { $0.removeValue(forKey: name) } }
         guard unlink(full(name)) == 0 else {
             if errno == ENOENT { throw .missing(name) }
             throw .system("cannot remove \(name)")
@@ -156,15 +157,15 @@ package final class DirectoryStorage: Storage {
     private func full(_ name: String) -> String { "\(path)/\(name)" }
 
     private func file(_ name: String) throws(StorageError) -> OpenFile {
-        if let file = open.withLock({ $0[name] }) { return file }
-        let descriptor = Glibc.open(full(name), O_RDWR | O_APPEND | O_CLOEXEC)
-        guard descriptor >= 0 else {
-            if errno == ENOENT { throw .missing(name) }
-            throw .system("cannot open \(name)")
-        }
-        let file = OpenFile(descriptor: descriptor)
-        return open.withLock { files in
+        // Open under the lock, so that a concurrent removal cannot leave a descriptor behind.
+        try open.withLock { files throws(StorageError) in
             if let known = files[name] { return known }
+            let descriptor = Glibc.open(full(name), O_RDWR | O_APPEND | O_CLOEXEC)
+            guard descriptor >= 0 else {
+                if errno == ENOENT { throw .missing(name) }
+                throw .system("cannot open \(name)")
+            }
+            let file = OpenFile(descriptor: descriptor)
             files[name] = file
             return file
         }

@@ -9,21 +9,31 @@ extension LogLoop {
         do { report(try log.beginRepairs()) } catch { notify(.maintenanceFailed(error)) }
     }
 
-    /// Checks the next part of the closed segments, and schedules the following check according to the scrub rate.
-    mutating func scrub() {
+    /// Returns the next part of the closed segments to check; nil if the pass has ended.
+    mutating func beginScrub() -> ScrubTicket? {
+        let ticket = log.beginScrub()
+        if ticket == nil { endScrubPass() } else { scrubAt = .distantFuture }
+        return ticket
+    }
+
+    /// Records the result of a check, and schedules the next one according to the scrub rate.
+    mutating func completeScrub(_ result: Result<ScrubOutcome, StorageError>) {
         let now = clocks().monotonic
         do {
-            let step = try log.scrub()
+            let step = log.completeScrub(try result.get())
+            if step.isEndOfPass { return endScrubPass() }
             let pause = Duration.nanoseconds(Int64(step.bytes) * 1_000_000_000 / Int64(max(1, settings.scrubRate)))
             scrubAt = now + max(.milliseconds(5), pause)
-            if step.isEndOfPass {
-                scrubAt = max(now + Self.idleInterval, passStartedAt + settings.scrubInterval)
-                passStartedAt = scrubAt
-            }
         } catch {
             scrubAt = now + settings.compactionInterval
             notify(.maintenanceFailed(error))
         }
+        reportCounters()
+    }
+
+    private mutating func endScrubPass() {
+        scrubAt = max(clocks().monotonic + Self.idleInterval, passStartedAt + settings.scrubInterval)
+        passStartedAt = scrubAt
         reportCounters()
     }
 

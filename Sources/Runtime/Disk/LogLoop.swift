@@ -10,7 +10,7 @@ struct LogLoop: ~Copyable {
     let notify: @Sendable (LogThread.Notice) -> Void
     /// Sequenced records that are not written yet.
     private var pending = Deque<Sequenced>()
-    private var reads = ReadQueue()
+    private var reads: ReadQueue
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
@@ -38,10 +38,11 @@ struct LogLoop: ~Copyable {
     private static let batchLimit = 1 << 20
 
     init(
-        log: Log, settings: LogThread.Settings, clocks: @escaping @Sendable () -> Now,
+        log: Log, reads: ReadQueue, settings: LogThread.Settings, clocks: @escaping @Sendable () -> Now,
         notify: @escaping @Sendable (LogThread.Notice) -> Void
     ) {
         self.log = log
+        self.reads = reads
         self.settings = settings
         self.clocks = clocks
         self.notify = notify
@@ -70,7 +71,7 @@ struct LogLoop: ~Copyable {
             write(written)
             answerReads { mailbox.hasUrgentElement }
             answerSurveys()
-            if clocks().monotonic >= scrubAt { scrub() }
+            if clocks().monotonic >= scrubAt, let ticket = beginScrub() { reads.start(.scrub(ticket)) }
             if log.hasSuspects { examine() }
             if let ticket = nextSync(at: clocks().monotonic) {
                 syncStartedAt = clocks().monotonic
@@ -87,7 +88,9 @@ struct LogLoop: ~Copyable {
             }
             if !log.isShortOfSpace { reportRecovery() } else if !isStalled { stall(.full) }
         }
-        while isCompacting { for command in mailbox.drain(until: .distantFuture) { execute(command, written) } }
+        while isCompacting || reads.inFlight > 0 {
+            for command in mailbox.drain(until: .distantFuture) { execute(command, written) }
+        }
         write(written)
         syncs.put(nil)
         compactions.put(nil)
@@ -192,6 +195,7 @@ struct LogLoop: ~Copyable {
             isCompacting = false
             runCompactionStep { log throws(StorageError) in try log.completeCompaction(outcome) }
             writeRepairs()
+        case .diskRead(let outcome): complete(outcome)
         case .close: isClosing = true
         }
     }
@@ -268,26 +272,63 @@ struct LogLoop: ~Copyable {
         surveys = waiting
     }
 
-    /// Answers reads one at a time until an urgent command arrives. So a write is delayed by at most one read.
+    /// Starts reads one at a time until an urgent command arrives. Reads that need no disk access are answered at once.
     private mutating func answerReads(unless hasUrgentCommand: () -> Bool) {
         reads.retry(appended: log.appendedThrough, repaired: log.repairVersion, isStalled: isStalled || hasFailed)
         while let read = reads.next() {
             switch read {
-            case .journal(let scan, let reply):
-                do { reply(.success(try log.scan(scan))) } catch { reply(.failure(error)) }
-            case .topic(let topic, let reply):
-                let possible = limitedToWritten(topic)
-                do {
-                    if let page = try log.read(possible, at: clocks().wall) {
-                        reply(.success(page))
-                    } else {
-                        reads.park(read, until: log.isAhead(possible) ? .appended : .repaired)
-                    }
-                } catch {
-                    reply(.failure(error))
-                }
+            case .journal(let scan, let reply, let buffer): answer(scan, from: buffer, reply)
+            case .topic(let topic, let reply): answer(topic, reply)
             }
             if hasUrgentCommand() { return }
+        }
+    }
+
+    private mutating func answer(
+        _ scan: JournalRead, from buffer: ScanBuffer?, _ reply: @escaping ReadQueue.Reply<JournalChunk>
+    ) {
+        do {
+            switch try log.scan(scan, from: buffer) {
+            case .chunk(let chunk): reply(.success(chunk))
+            case .needsDisk(let ticket): reads.start(.scan(ticket, scan, reply))
+            }
+        } catch {
+            reply(.failure(error))
+        }
+    }
+
+    /// - Parameter isRetry: whether a message was not where the index said. The log then reads on this thread, where no
+    ///   segment can change meanwhile, and finds out whether the message is damaged.
+    private mutating func answer(
+        _ read: TopicRead, isRetry: Bool = false, _ reply: @escaping ReadQueue.Reply<TopicPage>
+    ) {
+        let possible = limitedToWritten(read)
+        do {
+            var page: TopicPage?
+            if isRetry {
+                page = try log.read(possible, at: clocks().wall)
+            } else if let ticket = try log.beginRead(possible, at: clocks().wall) {
+                if ticket.needsDisk { return reads.start(.page(ticket, read, reply)) }
+                page = try ticket.perform(on: log.storage)
+            }
+            if let page { return reply(.success(page)) }
+            reads.park(.topic(read, reply), until: log.isAhead(possible) ? .appended : .repaired)
+        } catch {
+            reply(.failure(error))
+        }
+    }
+
+    private mutating func complete(_ outcome: DiskRead.Outcome) {
+        reads.diskReadEnded()
+        switch outcome {
+        case .page(.success(let page?), _, let reply): reply(.success(page))
+        case .page(.success(nil), let read, let reply): answer(read, isRetry: true, reply)
+        case .page(.failure(let error), _, let reply): reply(.failure(error))
+        case .scan(.success(let buffer), let scan, let reply):
+            // The scan may reach the end of the log, so it must see the records that were enqueued before.
+            reads.resume(.journal(scan, reply, buffer))
+        case .scan(.failure(let error), _, let reply): reply(.failure(error))
+        case .scrub(let result): completeScrub(result)
         }
     }
 

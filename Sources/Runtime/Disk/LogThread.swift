@@ -2,10 +2,9 @@ import Journal
 import Model
 import Synchronization
 
-/// Runs the node's log on its own thread, with one more thread for syncs and one for compaction.
+/// Runs the node's log on its own thread, with one more thread each for syncs, compaction and reads from disk.
 ///
-/// Appends wait neither for a sync nor for compaction. Batches that are written during a sync become durable with the
-/// next sync.
+/// Appends wait for none of these. Batches that are written during a sync become durable with the next sync.
 package final class LogThread: Sendable {
     /// A notification to the log's owner, sent on the log thread.
     package enum Notice: Sendable {
@@ -79,32 +78,40 @@ package final class LogThread: Sendable {
         self.settings = settings
         threads = Mutex([])
         let (mailbox, syncs, compactions) = (mailbox, syncs, compactions)
-        let syncThread = LinkThread(name: "roost-sync") {
-            while true {
-                for ticket in syncs.drain(until: .distantFuture) {
-                    guard let ticket else { return }
-                    do throws(StorageError) {
-                        try ticket.perform(on: storage)
-                        mailbox.put(.synced(ticket, nil), .sooner)
-                    } catch {
-                        mailbox.put(.synced(ticket, error))
-                    }
-                }
+        let syncThread = Self.worker("roost-sync", for: syncs) { ticket in
+            do throws(StorageError) {
+                try ticket.perform(on: storage)
+                mailbox.put(.synced(ticket, nil), .sooner)
+            } catch {
+                mailbox.put(.synced(ticket, error))
             }
         }
-        let compactionThread = LinkThread(name: "roost-compact") {
-            while true {
-                for ticket in compactions.drain(until: .distantFuture) {
-                    guard let ticket else { return }
-                    mailbox.put(.compacted(ticket.perform(on: storage)))
-                }
-            }
+        let compactionThread = Self.worker("roost-compact", for: compactions) {
+            mailbox.put(.compacted($0.perform(on: storage)))
         }
+        let reads = DiskMailbox<DiskRead?>()
+        let readThread = Self.worker("roost-read", for: reads) { mailbox.put(.diskRead($0.perform(on: storage))) }
         let logThread = LinkThread(name: "roost-log") { [weak self] in
-            var loop = LogLoop(log: log, settings: settings, clocks: clocks, notify: notify)
+            var loop = LogLoop(
+                log: log, reads: ReadQueue(disk: reads), settings: settings, clocks: clocks, notify: notify)
             loop.run(mailbox, syncs, compactions) { written in self?.backlog.subtract(written, ordering: .relaxed) }
+            reads.put(nil)
         }
-        threads.withLock { $0 = [logThread, syncThread, compactionThread] }
+        threads.withLock { $0 = [logThread, syncThread, compactionThread, readThread] }
+    }
+
+    /// Starts a thread that performs the tickets in a queue, until it finds nil.
+    private static func worker<Ticket>(
+        _ name: String, for queue: DiskMailbox<Ticket?>, perform: @escaping @Sendable (Ticket) -> Void
+    ) -> LinkThread {
+        LinkThread(name: name) {
+            while true {
+                for ticket in queue.drain(until: .distantFuture) {
+                    guard let ticket else { return }
+                    perform(ticket)
+                }
+            }
+        }
     }
 
     /// Appends sequenced records. Batches are written in the order of these calls.
@@ -218,5 +225,6 @@ enum LogCommand: Sendable {
     case resolve(AbsentRun, RepairOutcome)
     case synced(SyncTicket, StorageError?)
     case compacted(CompactionOutcome)
+    case diskRead(DiskRead.Outcome)
     case close
 }

@@ -1,19 +1,22 @@
+import DequeModule
 import Journal
 import Model
 
-/// Read requests from clients and peers, answered in order.
+/// Read requests from clients and peers, started in order.
 ///
-/// The log thread answers one read at a time and checks for records to write in between. The queue needs no limit: each
+/// The log thread starts one read at a time and checks for records to write in between. The queue needs no limit: each
 /// client connection has at most one pending read, and each peer connection has only a few.
 struct ReadQueue {
+    typealias Reply<Value> = @Sendable (Result<Value, StorageError>) -> Void
+
     enum Read {
-        case topic(TopicRead, @Sendable (Result<TopicPage, StorageError>) -> Void)
-        case journal(JournalRead, @Sendable (Result<JournalChunk, StorageError>) -> Void)
+        case topic(TopicRead, Reply<TopicPage>)
+        case journal(JournalRead, Reply<JournalChunk>, ScanBuffer? = nil)
 
         fileprivate func fail(_ error: StorageError) {
             switch self {
             case .topic(_, let reply): reply(.failure(error))
-            case .journal(_, let reply): reply(.failure(error))
+            case .journal(_, let reply, _): reply(.failure(error))
             }
         }
     }
@@ -26,18 +29,38 @@ struct ReadQueue {
         case repaired
     }
 
-    private var ready: ArraySlice<Read> = []
+    private var ready = Deque<Read>()
     private var untilAppended: [Read] = []
     private var untilRepaired: [Read] = []
     /// The state of the log when the waiting reads were last tried.
     private var triedState: (appended: UInt64, repaired: UInt64, isStalled: Bool) = (0, 0, false)
 
+    /// The queue of the thread that reads segments.
+    private let disk: DiskMailbox<DiskRead?>
+    /// The number of reads that this thread has yet to finish.
+    private(set) var inFlight = 0
+    /// At this many reads in flight, further reads wait. This bounds the memory of their tickets and buffers.
+    private static let inFlightLimit = 16
+
+    init(disk: DiskMailbox<DiskRead?>) { self.disk = disk }
+
+    /// Passes a read to the thread that reads segments. Call ``diskReadEnded()`` when its outcome arrives.
+    mutating func start(_ read: DiskRead) {
+        inFlight += 1
+        disk.put(read)
+    }
+
+    mutating func diskReadEnded() { inFlight -= 1 }
+
     /// Whether there are reads that can be tried now.
-    var hasReady: Bool { !ready.isEmpty }
+    var hasReady: Bool { !ready.isEmpty && inFlight < Self.inFlightLimit }
 
     mutating func add(_ read: Read) { ready.append(read) }
 
-    mutating func next() -> Read? { ready.popFirst() }
+    /// Queues a read that has already waited for the disk, ahead of all others.
+    mutating func resume(_ read: Read) { ready.prepend(read) }
+
+    mutating func next() -> Read? { hasReady ? ready.popFirst() : nil }
 
     mutating func park(_ read: Read, until wait: Wait) {
         switch wait {

@@ -25,6 +25,7 @@ package final class MemoryStorage: Storage {
         var failure: StorageError?
         var syncFailure: StorageError?
         var onSync: @Sendable () -> Void = {}
+        var onRead: (@Sendable () -> Void)?
         var appends = 0
         var reads = 0
         var syncs = 0
@@ -72,7 +73,8 @@ package final class MemoryStorage: Storage {
     }
 
     package func read(_ name: String, at position: Int, count: Int) throws(StorageError) -> [UInt8] {
-        try access { state throws(StorageError) in
+        state.withLock { $0.onRead.take() }?()
+        return try access { state throws(StorageError) in
             state.reads += 1
             let bytes = state.files[try state.file(name)]!.bytes
             guard position < bytes.count else { return [] }
@@ -156,6 +158,9 @@ package final class MemoryStorage: Storage {
 
     /// Sets a function that runs at the start of every sync of a file, on the syncing thread. It may block.
     package func onSync(_ body: @escaping @Sendable () -> Void) { state.withLock { $0.onSync = body } }
+
+    /// Sets a function that runs once, at the start of the next read, on the reading thread. It may block.
+    package func beforeNextRead(_ body: @escaping @Sendable () -> Void) { state.withLock { $0.onRead = body } }
 
     /// How many times files were read.
     package var reads: Int { state.withLock { $0.reads } }

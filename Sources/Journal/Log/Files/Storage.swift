@@ -2,8 +2,8 @@ import Model
 
 /// Access to a directory of append-only files.
 ///
-/// One owner appends, renames and removes files. ``sync(_:)`` may run on another thread at the same time, so a slow
-/// disk blocks neither appends nor reads.
+/// One owner appends, renames and removes files. Syncs and reads may run on other threads at the same time, so they do
+/// not block appends.
 package protocol Storage: AnyObject, Sendable {
     /// The names of all files, sorted.
     func list() throws(StorageError) -> [String]

@@ -51,8 +51,7 @@ struct HistoryReader {
                     page.more = true
                     break
                 }
-                if let record = try reader.record(of: entry) {
-                    page.messages.append(record)
+                if try reader.add(entry) {
                     limits.countMessage(entry.payloadSize)
                 } else {
                     damaged.append((number, entry.sequence))
@@ -65,7 +64,7 @@ struct HistoryReader {
         }
         reportLostRanges()
         if start == nil {
-            page.messages.reverse()
+            reader.reverse()
             next = end
         }
         for (number, partition) in topic.partitions.enumerated() {

@@ -13,6 +13,17 @@ extension Log {
     /// Reads a topic's retained messages. Returns nil if the read must wait: either ``isAhead(_:)`` is true, or damage
     /// in the range may still be repaired.
     package mutating func read(_ read: TopicRead, at now: WallTime) throws(StorageError) -> TopicPage? {
+        try ticket(for: read, at: now, defersDiskReads: false)?.perform(on: storage)
+    }
+
+    /// Like ``read(_:at:)``, but leaves all disk access to the returned ticket.
+    package mutating func beginRead(_ read: TopicRead, at now: WallTime) throws(StorageError) -> PageTicket? {
+        try ticket(for: read, at: now, defersDiskReads: true)
+    }
+
+    private mutating func ticket(
+        for read: TopicRead, at now: WallTime, defersDiskReads: Bool
+    ) throws(StorageError) -> PageTicket? {
         let key = TopicGeneration(name: read.topic, generation: read.generation)
         guard !isAhead(read) else { return nil }
         enforceRetention(on: key, at: now)
@@ -20,7 +31,7 @@ extension Log {
         var topic = topics[key] ?? MessageIndex(deduplication: deduplication)
         var page: TopicPage
         var damaged: [(partition: Int, sequence: UInt64)] = []
-        var reader = RecordReader(log: self, ring: topic.ring)
+        var reader = RecordReader(log: self, ring: topic.ring, defersDiskReads: defersDiskReads)
         switch read.mode {
         case .following(let cursor, let after, _):
             page = try SubscriberReader(
@@ -52,12 +63,8 @@ extension Log {
             page.reached = appendedThrough
         case .row(let key, _):
             page = TopicPage(reached: appendedThrough)
-            if let row = topic.row(key) {
-                if let record = try reader.record(of: row.entry) {
-                    page.messages.append(record)
-                } else {
-                    damaged.append((row.partition, row.entry.sequence))
-                }
+            if let row = topic.row(key), try !reader.add(row.entry) {
+                damaged.append((row.partition, row.entry.sequence))
             }
         }
         if !damaged.isEmpty {
@@ -68,8 +75,9 @@ extension Log {
             }
             topics[key] = topic
         }
-        if read.waitsForRepairs, repairs.isPending, isLacking(page, of: read) { return nil }
-        return page
+        let ticket = PageTicket(page: page, items: reader.items)
+        if read.waitsForRepairs, repairs.isPending, isLacking(ticket, of: read) { return nil }
+        return ticket
     }
 
     private func place(of start: ReadStart, in topic: MessageIndex, _ read: TopicRead, at now: WallTime) -> TopicPage {
@@ -78,9 +86,9 @@ extension Log {
     }
 
     /// Whether the page may be incomplete because of damage that can still be repaired.
-    private func isLacking(_ page: TopicPage, of read: TopicRead) -> Bool {
-        if case .row = read.mode { return page.messages.isEmpty }
-        return page.gaps.contains { $0.reason == .lost }
+    private func isLacking(_ ticket: PageTicket, of read: TopicRead) -> Bool {
+        if case .row = read.mode { return ticket.items.isEmpty }
+        return ticket.page.gaps.contains { $0.reason == .lost }
     }
 
     /// The number and size of a topic's retained messages.

@@ -1,47 +1,91 @@
 import Model
 
-/// Reads the records of index entries, from memory or from disk.
+/// Collects the records of a page, from memory or from disk.
 struct RecordReader {
-    private let log: Log
-    private let ring: RecordRun?
-    private var window: [UInt8] = []
-    private var windowStart = 0
-    private var windowSegment: UInt32 = 0
-    private var windowCount = 0
-
-    /// Whether this read has used its disk read budget: 32 windows, or 4 MiB.
-    var isExhausted: Bool { windowCount >= 32 }
-
     /// How many bytes are read from disk at once.
     static let windowSize = 128 << 10
 
-    init(log: borrowing Log, ring: RecordRun?) {
-        self.log = copy log
-        self.ring = ring
+    /// A record, or where it is on disk.
+    enum Item: Sendable {
+        case record(Sequenced)
+        case frame(FrameLocation)
     }
 
-    /// The record of an entry; nil if it is damaged.
-    mutating func record(of entry: Entry) throws(StorageError) -> Sequenced? {
-        if entry.segment == 0 { return ring?.record(at: entry.sequence) }
-        if let cached = log.cache.record(at: entry.sequence) { return cached }
-        guard let segment = log.segments.find(entry.segment) else { return nil }
-        let position = Int(entry.position)
-        let size = Int(entry.size)
-        guard position + size <= segment.size else { return nil }
-        if windowSegment != entry.segment || position < windowStart || position + size > windowStart + window.count {
-            window = try log.storage.read(segment.name, at: position, count: max(size, Self.windowSize))
-            windowCount += 1
-            windowStart = position
-            windowSegment = entry.segment
+    private let log: Log
+    private let ring: RecordRun?
+    private let defersDiskReads: Bool
+    private var window = FrameWindow()
+    private(set) var items: [Item] = []
+
+    /// Whether this read has used its disk read budget: 32 windows, or 4 MiB.
+    var isExhausted: Bool { window.moves >= 32 }
+
+    /// - Parameter defersDiskReads: whether to collect only the locations of records that are not in memory.
+    init(log: borrowing Log, ring: RecordRun?, defersDiskReads: Bool) {
+        self.log = copy log
+        self.ring = ring
+        self.defersDiskReads = defersDiskReads
+    }
+
+    /// Adds the record of an entry to the page. Returns false if it is damaged.
+    mutating func add(_ entry: Entry) throws(StorageError) -> Bool {
+        guard let item = try item(of: entry) else { return false }
+        items.append(item)
+        return true
+    }
+
+    mutating func reverse() { items.reverse() }
+
+    private mutating func item(of entry: Entry) throws(StorageError) -> Item? {
+        if entry.segment == 0 { return ring?.record(at: entry.sequence).map(Item.record) }
+        if let cached = log.cache.record(at: entry.sequence) { return .record(cached) }
+        let range = Int(entry.position)..<Int(entry.position) + Int(entry.size)
+        guard let segment = log.segments.find(entry.segment), range.upperBound <= segment.size else { return nil }
+        let frame = FrameLocation(file: segment.name, range: range, sequence: entry.sequence)
+        guard defersDiskReads else { return try window.record(at: frame, in: log.storage).map(Item.record) }
+        _ = window.move(to: frame)
+        return .frame(frame)
+    }
+}
+
+/// Where the frame of a record is on disk.
+struct FrameLocation: Sendable {
+    let file: String
+    let range: Range<Int>
+    let sequence: UInt64
+}
+
+/// The part of a segment that was read last. Neighbouring frames need only one read.
+struct FrameWindow {
+    private var file = ""
+    private var range = 0..<0
+    private var bytes: [UInt8] = []
+    /// How often the window has moved. Each move costs one read.
+    private(set) var moves = 0
+
+    /// Moves the window to a frame without reading it. Returns false if the window already covers the frame.
+    fileprivate mutating func move(to frame: FrameLocation) -> Bool {
+        let wanted = frame.range
+        if file == frame.file, range.lowerBound <= wanted.lowerBound, wanted.upperBound <= range.upperBound {
+            return false
         }
-        let start = position - windowStart
-        guard start + size <= window.count else { return nil }
-        let isWhole = window.withUnsafeBytes { SegmentWalk.frameSize(in: $0, at: start, end: start + size) == size }
-        guard isWhole else { return nil }
-        var reader = ByteReader(window[start + SegmentFormat.frameHeaderSize..<start + size])
+        file = frame.file
+        range = wanted.lowerBound..<wanted.lowerBound + max(wanted.count, RecordReader.windowSize)
+        moves += 1
+        return true
+    }
+
+    /// The record in a frame; nil if the frame is damaged or holds another record.
+    mutating func record(at frame: FrameLocation, in storage: any Storage) throws(StorageError) -> Sequenced? {
+        if move(to: frame) { bytes = try storage.read(file, at: range.lowerBound, count: range.count) }
+        let (start, end) = (frame.range.lowerBound - range.lowerBound, frame.range.upperBound - range.lowerBound)
+        guard end <= bytes.count,
+            bytes.withUnsafeBytes({ SegmentWalk.frameSize(in: $0, at: start, end: end) }) == end - start
+        else { return nil }
+        var reader = ByteReader(bytes[start + SegmentFormat.frameHeaderSize..<end])
         do {
-            guard try reader.u64() == entry.sequence else { return nil }
-            return Sequenced(sequence: entry.sequence, record: try Record.decode(from: &reader))
+            guard try reader.u64() == frame.sequence else { return nil }
+            return Sequenced(sequence: frame.sequence, record: try Record.decode(from: &reader))
         } catch {
             return nil
         }

@@ -68,10 +68,8 @@ struct SubscriberReader {
                     page.more = true
                     break
                 }
-                let record = try reader.record(of: entry)
                 reportGap(of: index, before: entry.offset)
-                if let record {
-                    page.messages.append(record)
+                if try reader.add(entry) {
                     limits.countMessage(entry.payloadSize)
                 } else {
                     reportLost(entry, in: number)

@@ -25,55 +25,76 @@ extension Log {
     ///
     /// ``examineSuspects()`` examines the segments in which damage was found.
     package mutating func scrub() throws(StorageError) -> ScrubStep {
-        let closed = closedSegments
-        if scrubbing.segment == nil || !segments.contains(scrubbing.segment!) {
-            let next = closed.first { $0 > scrubbing.segment ?? 0 }
-            guard let next else { return endPass() }
-            scrubbing = Scrubbing(segment: next, position: 0, length: Self.scrubStep)
-        }
-        let segment = segments[scrubbing.segment!]
-        var done = ScrubStep()
-        if scrubbing.position == 0 {
-            try checkHeader(of: segment)
-            scrubbing.position = SegmentFormat.headerSize
-        }
-        if scrubbing.position < segment.size {
-            let step = try SegmentStep(
-                of: segment, at: scrubbing.position, length: scrubbing.length, in: storage, isAfresh: true)
-            for each in step.found {
-                if case .damage(let range) = each, !segment.isKnownDamaged(range) { markSuspect(segment.number) }
-            }
-            done.bytes = step.bytes.count
-            (scrubbing.position, scrubbing.length) = (step.next, max(step.length, Self.scrubStep))
-        }
-        repairs.counters.bytesScrubbed += UInt64(done.bytes)
-        if scrubbing.position >= segment.size {
-            let next = closed.first { $0 > segment.number }
-            guard let next else {
-                done.isEndOfPass = endPass().isEndOfPass
-                return done
-            }
-            scrubbing = Scrubbing(segment: next, position: 0, length: Self.scrubStep)
-        }
-        return done
+        guard let ticket = beginScrub() else { return ScrubStep(isEndOfPass: true) }
+        return completeScrub(try ticket.perform(on: storage))
     }
 
-    private mutating func endPass() -> ScrubStep {
-        scrubbing = Scrubbing()
-        repairs.counters.passes += 1
-        return ScrubStep(isEndOfPass: true)
+    /// Like ``scrub()``, but leaves the disk access to the returned ticket. Returns nil if the pass has ended.
+    package mutating func beginScrub() -> ScrubTicket? {
+        guard scrubbing.segment.map(segments.contains) == true || scrubNextSegment() else { return nil }
+        return scrubbing.segment.map {
+            ScrubTicket(segment: segments[$0], position: scrubbing.position, length: scrubbing.length)
+        }
     }
 
-    private mutating func checkHeader(of segment: Segment) throws(StorageError) {
-        let bytes: [UInt8]
+    /// Records the damage that a ticket has found, and moves the scrub forward.
+    package mutating func completeScrub(_ outcome: ScrubOutcome) -> ScrubStep {
+        guard let segment = segments.find(outcome.segment.number), segment.revision == outcome.segment.revision else {
+            scrubbing.position = 0
+            return ScrubStep()
+        }
+        let header = 0..<SegmentFormat.headerSize
+        if !outcome.isHeaderValid, !segment.isKnownDamaged(header) {
+            segments[segment.number].holes.insert(header, at: 0)
+            markSuspect(segment.number)
+        }
+        guard let step = outcome.step else { return ScrubStep(isEndOfPass: !scrubNextSegment()) }
+        for case .damage(let range) in step.found where !segment.isKnownDamaged(range) { markSuspect(segment.number) }
+        repairs.counters.bytesScrubbed += UInt64(step.bytes.count)
+        (scrubbing.position, scrubbing.length) = (step.next, max(step.length, Self.scrubStep))
+        return ScrubStep(bytes: step.bytes.count, isEndOfPass: step.next >= segment.size && !scrubNextSegment())
+    }
+
+    /// Moves the scrub to the next closed segment. If there is none, ends the pass and returns false.
+    private mutating func scrubNextSegment() -> Bool {
+        let next = closedSegments.first { $0 > scrubbing.segment ?? 0 }
+        scrubbing = Scrubbing(segment: next, position: 0, length: Self.scrubStep)
+        if next == nil { repairs.counters.passes += 1 }
+        return next != nil
+    }
+}
+
+/// The part of a segment that the scrub checks next. Any thread can read it while the log stays in use.
+package struct ScrubTicket: Sendable {
+    let segment: Segment
+    let position: Int
+    let length: Int
+
+    /// Reads the part and verifies its checksums. Pass the result to ``Log/completeScrub(_:)``.
+    package func perform(on storage: any Storage) throws(StorageError) -> ScrubOutcome {
+        var outcome = ScrubOutcome(segment: segment)
+        if position == 0 { outcome.isHeaderValid = try isHeaderValid(in: storage) }
+        let start = max(position, SegmentFormat.headerSize)
+        if start < segment.size {
+            outcome.step = try SegmentStep(of: segment, at: start, length: length, in: storage, isAfresh: true)
+        }
+        return outcome
+    }
+
+    private func isHeaderValid(in storage: any Storage) throws(StorageError) -> Bool {
         do {
-            bytes = try storage.readUncached(segment.name, at: 0, count: SegmentFormat.headerSize)
+            let bytes = try storage.readUncached(segment.name, at: 0, count: SegmentFormat.headerSize)
+            return if case .valid = SegmentFormat.verdict(onHeader: bytes) { true } else { false }
         } catch StorageError.missing {
-            bytes = []
+            return false
         }
-        if case .valid = SegmentFormat.verdict(onHeader: bytes) { return }
-        guard !segment.isKnownDamaged(0..<SegmentFormat.headerSize) else { return }
-        segments[segment.number].holes.insert(0..<SegmentFormat.headerSize, at: 0)
-        markSuspect(segment.number)
     }
+}
+
+/// What a ``ScrubTicket`` has found.
+package struct ScrubOutcome: Sendable {
+    let segment: Segment
+    var isHeaderValid = true
+    /// Nil if the segment has no more batches.
+    var step: SegmentStep?
 }

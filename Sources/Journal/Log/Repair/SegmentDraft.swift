@@ -25,6 +25,7 @@ struct SegmentDraft {
     init(of segment: Segment, durable: LogLocation) {
         self.segment = Segment(number: segment.number, firstSequence: segment.firstSequence, size: 0)
         self.segment.isRewritten = true
+        self.segment.revision = segment.revision + 1
         self.durable = durable
         file = SegmentFormat.header(ofLength: 0)
         file.reserveCapacity(segment.size)

@@ -1,0 +1,31 @@
+import Model
+
+/// A page whose messages are chosen but not read yet. Any thread can read them while the log stays in use.
+package struct PageTicket: Sendable {
+    /// The page without its messages.
+    let page: TopicPage
+    let items: [RecordReader.Item]
+
+    /// Whether any message is only on disk.
+    package var needsDisk: Bool { items.contains { if case .frame = $0 { true } else { false } } }
+
+    /// Reads the messages. Returns nil if one is damaged, or if compaction has moved or deleted it. The caller must then
+    /// use ``Log/read(_:at:)``, which can tell these cases apart.
+    package func perform(on storage: any Storage) throws(StorageError) -> TopicPage? {
+        var (page, window) = (page, FrameWindow())
+        page.messages.reserveCapacity(items.count)
+        for item in items {
+            switch item {
+            case .record(let record): page.messages.append(record)
+            case .frame(let frame):
+                do {
+                    guard let record = try window.record(at: frame, in: storage) else { return nil }
+                    page.messages.append(record)
+                } catch StorageError.missing {
+                    return nil
+                }
+            }
+        }
+        return page
+    }
+}
