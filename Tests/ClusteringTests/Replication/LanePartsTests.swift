@@ -126,6 +126,19 @@ struct PeerReadsTests {
             reads.nextPull(byteLimit: 1) == nil && reads.makeItems(chunk(next: 12, isAtEnd: true), of: origin) == nil)
     }
 
+    @Test("does not answer a new repair request with a slow read for the previous one")
+    func replacedRepair() {
+        var reads = PeerReads()
+        reads.repair(AbsentRun(origin: origin, slot: .system, from: 7, to: 8))
+        _ = reads.nextRepair(byteLimit: 1)
+        let run = AbsentRun(origin: origin, slot: .system, from: 2, to: 3)
+        reads.repair(run)
+        #expect(reads.nextRepair(byteLimit: 1) == nil)
+        #expect(reads.receiveRepair(chunk(next: 9, isAtEnd: true))?.isEmpty == true)
+        let read = reads.nextRepair(byteLimit: 1)
+        #expect(read?.run == run && read?.from == 0)
+    }
+
     @Test("gives only the run that the peer has lost, and says when that was all")
     func repair() throws {
         var reads = PeerReads()

@@ -6,6 +6,8 @@ package struct PeerReads {
     private var pulls: [Pull] = []
     private var fetch: Fetch?
     private var repair: Repair?
+    /// Whether a read is still running for a repair request that the peer has replaced.
+    private var hasStaleRepairRead = false
 
     /// A request for another origin's records.
     private struct Pull {
@@ -46,7 +48,10 @@ package struct PeerReads {
     }
 
     /// Records the peer's request for records that it has lost, replacing its previous request.
-    package mutating func repair(_ run: AbsentRun) { repair = Repair(run: run) }
+    package mutating func repair(_ run: AbsentRun) {
+        if repair?.isReading == true { hasStaleRepairRead = true }
+        repair = Repair(run: run)
+    }
 
     // MARK: Reads
 
@@ -66,7 +71,7 @@ package struct PeerReads {
 
     /// The next read of the log for a repair; nil if a read is running or nothing was requested.
     package mutating func nextRepair(byteLimit: Int) -> JournalRead? {
-        guard let repair, !repair.isReading else { return nil }
+        guard let repair, !repair.isReading, !hasStaleRepairRead else { return nil }
         self.repair!.isReading = true
         return JournalRead(repair.run, from: repair.next, byteLimit: byteLimit)
     }
@@ -101,6 +106,11 @@ package struct PeerReads {
 
     /// Converts a part of the log to items for a peer that has lost records. Returns nil if no such read is running.
     package mutating func receiveRepair(_ chunk: JournalChunk) -> [LaneItem]? {
+        if hasStaleRepairRead {
+            // The chunk says nothing about the new request. Continuing after it would skip records.
+            hasStaleRepairRead = false
+            return []
+        }
         guard let repair, repair.isReading else { return nil }
         var items: [LaneItem] = []
         for case .record(let record) in chunk.items where repair.run.holds(record) { items.append(.record(record)) }
@@ -118,5 +128,8 @@ package struct PeerReads {
     }
 
     /// Notes that a read for a repair has failed. The read will be retried.
-    package mutating func repairFailed() { repair?.isReading = false }
+    package mutating func repairFailed() {
+        repair?.isReading = false
+        hasStaleRepairRead = false
+    }
 }
