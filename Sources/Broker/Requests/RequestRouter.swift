@@ -73,7 +73,11 @@ package struct RequestRouter {
         clients[connection, default: Client()].asked.insert(number)
         sessions[sessionIndex].deferReply()
         turn.expire(.request(number), at: deadline)
-        assign(number, avoiding: peers, &sessions, &turn)
+        guard responders[command.topic] == nil else { return assign(number, avoiding: peers, &sessions, &turn) }
+        // A loop reads its sockets before its queue, where a new responder's announcement may be waiting. So the
+        // request goes through that queue once before it can fail.
+        let id = RequestID(origin: place.origin, loop: place.loop, number: number)
+        turn.emit(.peerMessage(.unanswered(id, .absent, from: ""), to: place.origin.node, loop: place.loop))
     }
 
     /// Sends a request to the best responder that has not declined it.
@@ -150,6 +154,9 @@ package struct RequestRouter {
         _ id: RequestID, _ reason: PeerMessage.Reason, from session: String, avoiding peers: Peers,
         _ sessions: inout Sessions, _ turn: inout Turn
     ) {
+        if id.origin == place.origin, requests[id.number]?.responder == nil {
+            return assign(id.number, avoiding: peers, &sessions, &turn)
+        }
         guard let request = request(id, of: session) else { return }
         guard reason != .gone else { return fail(id.number, .responderGone(request.topic), &sessions, &turn) }
         unassign(session, of: id.number, request.topic)

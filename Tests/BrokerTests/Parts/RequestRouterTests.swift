@@ -34,13 +34,17 @@ struct RequestRouterTests {
         }
     }
 
-    @Test("fail at once where nobody answers")
-    func nobody() {
+    @Test("fail without a responder, unless its announcement is already in the loop's queue", arguments: [false, true])
+    func nobody(isQueued: Bool) {
         var router = RequestRouter(settings: ShardSettings(), place: ShardLocation())
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         router.ask(ask(), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
-        #expect(turn.words.count == 1 && turn.words[0].hasPrefix("1 refused NO_RESPONDER"))
+        if isQueued { router.responderChanged(responder("x"), &sessions, &turn) }
+        for case .peerMessage(.unanswered(let id, let reason, let session), _, _) in turn.effects {
+            router.unanswered(id, reason, from: session, avoiding: Peers(), &sessions, &turn)
+        }
+        #expect(turn.words.last?.hasPrefix(isQueued ? "request for x" : "1 refused NO_RESPONDER") == true)
     }
 
     @Test("go to the responder that has fewest, and end with its last reply")
