@@ -7,11 +7,7 @@ x-node: &node
   stop_grace_period: 1m
   secrets: [cluster-key, secret]
   healthcheck:
-    test:
-      - CMD
-      - bash
-      - -c
-      - exec 3<>/dev/tcp/127.0.0.1/6336 && printf 'GET /readyz HTTP/1.0\r\n\r\n' >&3 && grep -q ' 200 ' <&3
+    test: [CMD, roost, ready]
     interval: 10s
     start_period: 1h
 

@@ -16,7 +16,8 @@ struct Roost: AsyncParsableCommand {
             Serve.self, PublishCommand.self, SubscribeCommand.self, RequestCommand.self, TopicsCommand.self,
             QueryCommand.self, FeedCommand.self, ScheduleCommand.self, ClusterCommand.self, ConnectionsCommand.self,
             DisconnectCommand.self, TraceCommand.self, TopCommand.self, DoctorCommand.self, BackupCommand.self,
-            RestoreCommand.self, TokenCommand.self, UserCommand.self, GroupsCommand.self, BenchCommand.self,
+            RestoreCommand.self, TokenCommand.self, UserCommand.self, GroupsCommand.self, ReadyCommand.self,
+            BenchCommand.self,
         ])
 
     static func main() async {

@@ -111,13 +111,13 @@ class Layer:
 
 
 class Image:
-    """The image that a Dockerfile builds. It always starts from the clean Debian, whatever its FROM line says."""
+    """The image that a Dockerfile with two stages builds. The first stage runs in the clean Debian. The second one
+    starts from scratch, in the folder `files`."""
 
     def __init__(self, dockerfile, context, system, folder):
-        self.folder, self.context, self.system = folder, context, system
+        self.folder, self.context = folder, context
         self.environment, self.user, self.entry, self.words = {}, "0:0", [], []
-        layer = Layer(system, folder)
-        self.layer, self.root = layer.changes, layer.root
+        self.root, self.files = Layer(system, folder).root, folder / "files"
         text = re.sub(r"^#.*\n", "", dockerfile.read_text(), flags=re.MULTILINE).replace("\\\n", " ")
         for line in filter(None, map(str.strip, text.splitlines())):
             self._follow(*line.split(None, 1))
@@ -125,6 +125,12 @@ class Image:
 
     def _follow(self, instruction, words):
         match instruction:
+            case "FROM":
+                if words == "scratch":
+                    self.files.mkdir()
+            case "COPY" if words.startswith("--from="):
+                _, source, target = words.split()
+                run("cp", "--archive", "--no-target-directory", f"{self.root}{source}", f"{self.files}{target}")
             case "RUN":
                 self._run(words)
             case "ENV":
@@ -135,7 +141,7 @@ class Image:
                 self.entry = json.loads(words)
             case "CMD":
                 self.words = json.loads(words)
-            case "FROM" | "WORKDIR" | "VOLUME" | "EXPOSE":
+            case "WORKDIR" | "VOLUME" | "EXPOSE":
                 pass
             case _:
                 raise ValueError(f"the tests do not support {instruction}")
@@ -153,14 +159,15 @@ class Image:
             run("umount", str(target))
 
 
-# Arguments: the container's folder, the folders of its image, its name, user, group, and `ro` or `rw`; then pairs of a
-# file or folder and its path in the container; then `--` and the command.
+# Arguments: the container's folder, the folder of its image, its name, and `ro` or `rw`; then pairs of a file or folder
+# and its path in the container; then `--` and a command that enters the container's root.
 START = """
 set -eu
-box=$1 layer=$2 name=$3 user=$4 group=$5 mode=$6
-shift 6
+box=$1 layer=$2 name=$3 mode=$4
+shift 4
 mkdir -p "$box/root" "$box/upper" "$box/work"
 mount -t overlay overlay -o "lowerdir=$layer,upperdir=$box/upper,workdir=$box/work" "$box/root"
+mkdir -p "$box/root/proc" "$box/root/dev" "$box/root/run"
 mount -t proc proc "$box/root/proc"
 mount --rbind /dev "$box/root/dev"
 mount -t tmpfs tmpfs "$box/root/run"
@@ -172,7 +179,7 @@ done
 shift
 hostname "$name"
 [ "$mode" = rw ] || mount -o remount,ro "$box/root"
-exec chroot "$box/root" setpriv --reuid "$user" --regid "$group" --clear-groups --no-new-privs --bounding-set=-all "$@"
+exec setpriv --no-new-privs "$@"
 """
 
 
@@ -191,17 +198,18 @@ class Container(Node):
     def command(self):
         namespaces = ["unshare", "--mount", "--uts", "--pid", "--fork", "--kill-child"]
         mounts = [word for path, source in self.mounts.items() for word in (source, path)]
+        box = self.image.folder / self.name
         return [str(word) for word in (
             "nsenter", f"--net=/run/netns/{self.place}", *namespaces, "sh", "-c", START, "sh",
-            self.image.folder / self.name, f"{self.image.layer}:{self.image.system}", self.name, *self.image.user.split(":"),
-            "ro" if self.is_read_only else "rw", *mounts, "--", *self._variables, *self.image.entry, *self.image.words,
+            box, self.image.files, self.name, "ro" if self.is_read_only else "rw", *mounts, "--",
+            *self._as_user("unshare"), f"--root={box}/root", *self.image.entry, *self.image.words,
         )]  # fmt: skip
 
-    @property
-    def _variables(self):
-        """The command prefix that sets the container's environment variables and removes all others."""
+    def _as_user(self, tool):
+        """The start of an `unshare` or `nsenter` command with the container's user and environment variables."""
+        user, group = self.image.user.split(":")
         settings = [f"{key}={value}" for key, value in self.settings.items()]
-        return ["env", "--ignore-environment", "PATH=/usr/bin:/bin", *settings]
+        return ["env", "--ignore-environment", *settings, shutil.which(tool), "--setuid", user, "--setgid", group]
 
     @property
     def first_process(self):
@@ -226,9 +234,7 @@ class Container(Node):
 
     def execute(self, *words):
         """Runs a command in the container as the container's user. Returns the exit code and the output."""
-        user, group = self.image.user.split(":")
-        enter = ["nsenter", "--target", str(self.first_process), "--mount", "--uts", "--net", "--pid", "--root", "--wd"]
-        become = ["setpriv", "--reuid", user, "--regid", group, "--clear-groups"]
-        ask = [*enter, *become, *self._variables, *words]
+        enter = ["--target", str(self.first_process), "--mount", "--uts", "--net", "--pid", "--root", "--wd"]
+        ask = [*self._as_user("nsenter"), *enter, *words]
         done = subprocess.run(ask, capture_output=True, text=True, timeout=LIMIT)
         return done.returncode, done.stdout + done.stderr

@@ -14,6 +14,8 @@ from cluster import BINARY, ROOT
 FOLDER = ROOT / ".build/debian"
 # As in Debian's own container images: no sync for each file, and no documentation.
 SMALL = ["force-unsafe-io", "path-exclude=/usr/share/man/*", "path-exclude=/usr/share/locale/*"]
+# The other packages that Cluster/container/Dockerfile installs.
+IMAGE_PACKAGES = "ca-certificates"
 
 
 def package(folder):
@@ -26,10 +28,10 @@ def package(folder):
 
 
 def archive(package):
-    """Returns a tar file of a clean Debian. It contains the package files of all dependencies of `package`, so that
-    `apt-get install` needs no network. Skips the test if the file does not exist and cannot be created."""
+    """Returns a tar file of a clean Debian. It contains the package files of all dependencies of `package` and of the
+    image, so that `apt-get install` needs no network. Skips the test if the file is missing and cannot be created."""
     needs = subprocess.run(["dpkg-deb", "--field", package, "Depends"], capture_output=True, text=True, check=True).stdout
-    file = FOLDER / f"bookworm-{hashlib.sha256(needs.encode()).hexdigest()[:12]}.tar"
+    file = FOLDER / f"bookworm-{hashlib.sha256((needs + IMAGE_PACKAGES).encode()).hexdigest()[:12]}.tar"
     FOLDER.mkdir(parents=True, exist_ok=True)
     with (FOLDER / "lock").open("w") as lock:
         fcntl.lockf(lock, fcntl.LOCK_EX)  # another worker may be creating it
@@ -45,7 +47,7 @@ def _make(package, file):
     fetch = 'APT_CONFIG="$MMDEBSTRAP_APT_CONFIG" apt-get install --yes --no-install-recommends --download-only "$PACKAGE"'
     made = subprocess.run(
         ["mmdebstrap", "--variant=apt", "--mode=root", "--skip=cleanup/apt", *(f"--dpkgopt={each}" for each in SMALL),
-         f"--customize-hook={fetch}", "bookworm", draft],
+         f"--customize-hook={fetch} {IMAGE_PACKAGES}", "bookworm", draft],
         env={**os.environ, "PACKAGE": str(package)}, capture_output=True, text=True,
     )  # fmt: skip
     if made.returncode != 0:

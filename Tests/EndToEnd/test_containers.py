@@ -66,9 +66,9 @@ def expect_a_cluster(containers):
 
 
 def members(container):
-    """The names of the members. Runs the command from the READMEs inside a container."""
-    ask = 'roost cluster --json --token "$(roost token --sub admin --role admin)"'
-    code, output = container.execute("sh", "-c", ask)
+    """The names of the members. Runs the commands from the READMEs inside a container."""
+    _, admin = container.execute("roost", "token", "--sub", "admin", "--role", "admin")
+    code, output = container.execute("roost", "cluster", "--json", "--token", admin.strip())
     assert code == 0, output
     return {each["name"] for each in json.loads(output)["members"]}
 
@@ -84,6 +84,19 @@ def test_the_compose_file_is_valid():
     ]
     checked = subprocess.run(check, capture_output=True, text=True)
     assert checked.returncode == 0, checked.stdout + checked.stderr
+
+
+@needs_containers
+def test_the_image_has_no_shell_and_no_root_user(engine):
+    def body():
+        root = engine.image.files
+        programs = [each for each in root.rglob("*") if each.is_file() and os.access(each, os.X_OK)]
+        assert [each for each in programs if ".so" not in each.suffixes] == [root / "usr/bin/roost"]
+        assert [line.split(":")[2] for line in (root / "etc/passwd").read_text().splitlines()] == [str(USER)]
+        assert "BEGIN CERTIFICATE" in (root / "etc/ssl/certs/ca-certificates.crt").read_text()
+        assert "Version: " in (root / "var/lib/dpkg/status.d/libssl3").read_text()
+
+    engine.run(body)
 
 
 @needs_containers
@@ -118,7 +131,7 @@ def test_the_containers_of_the_compose_file_form_a_cluster(engine, keys, tmp_pat
         try:
             expect_a_cluster(containers)
             check = services["node-1"]["healthcheck"]["test"]
-            assert check[0] == "CMD" and containers[0].execute(*check[1:]) == (0, "")
+            assert check[0] == "CMD" and containers[0].execute(*check[1:]) == (0, "ready\n")
             assert members(containers[1]) == set(services)
             assert containers[2].stop() == 0
             containers[2].start()
@@ -142,7 +155,8 @@ def test_podman_builds_the_image_and_starts_the_compose_file(tmp_path):
         (folder / name).chmod(0o400)
 
     def output_of(command):
-        return podman.do(f'podman exec compose_node-2_1 sh -c \'{command} --token "$(roost token --sub a --role admin)"\'')
+        inside = "podman exec compose_node-2_1"
+        return podman.do(f'{inside} {command} --token "$({inside} roost token --sub a --role admin)"')
 
     def body():
         context = podman.package.parent
@@ -157,6 +171,7 @@ def test_podman_builds_the_image_and_starts_the_compose_file(tmp_path):
             output_of("roost topics create hello")
             output_of("roost pub hello world --ack replicated --url http://node-1:6336")
             assert output_of("roost sub hello --since beginning --count 1 --url http://node-3:6336") == "world\n"
+            assert not podman.succeeds("podman", "exec", "compose_node-2_1", "/bin/sh", "-c", "true")
         finally:
             podman.do("podman rm --all --force --time 5", folder)
 

@@ -36,6 +36,19 @@ def assert_drained(node):
     assert Events(node.front, "?topic=any").status == 503
 
 
+def test_roost_ready_tells_ready_drained_and_stopped_nodes_apart(two):
+    def check():
+        command = [BINARY, "ready", "--url", f"http://{two[0].front}"]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT)
+        return done.returncode, done.stdout + done.stderr
+
+    assert check() == (0, "ready\n")
+    roost(two[0], "cluster", "drain")
+    assert check() == (1, "roost: NOT_READY: this node is drained\n")
+    two[0].stop()
+    assert check()[0] == 69
+
+
 def test_a_drained_node_moves_its_clients_and_remains_a_replica(two, connect_client, topic):
     a, b = two.nodes
     client = connect_client(a)
