@@ -430,8 +430,8 @@ def test_node_addresses_have_the_same_formats_as_in_other_clients(node, script):
 
 # Invalid calls of the client, and words that the error message must contain: the mistake and the correct form.
 WRONG = {
-    "new Roost()": ["address of a node", "ws://localhost:6336"],
-    "new Roost({ nodes: [] })": ["address of a node", "ws://localhost:6336"],
+    "new Roost()": ["not an address", "ws://localhost:6336"],
+    "new Roost({ nodes: [] })": ["not an address", "ws://localhost:6336"],
     "new Roost('nats://localhost:4222')": ["nats://localhost:4222", "ws://localhost:6336"],
     "new Roost('localhost:port')": ["localhost:port", "ws://localhost:6336"],
     "new Roost({ url: nodes })": ['"url"', "nodes"],
@@ -443,6 +443,13 @@ WRONG = {
     "roost.listTopics({ prefix: 'chat' })": ['"prefix"', "filter"],
     "roost.createTopic('a', { historySize: 1 })": ['"historySize"', "retention"],
     "roost.history(topic, { last: 1 })": ['"last"', "limit"],
+    "roost.history(topic, 50)": ["must be an object"],
+    "roost.publish(topic, 1, say)": ["must be an object"],
+    "roost.publish(topic, new Uint8Array(2))": ["base64"],
+    "roost.subscribe(topic, say, { since: 50 })": ['"since"', '"last"'],
+    "roost.consume(topic, 'group')": ["must be a function"],
+    "roost.respond(topic)": ["must be a function"],
+    "roost.on('connected')": ["must be a function"],
 }
 
 

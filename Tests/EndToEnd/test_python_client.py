@@ -367,7 +367,7 @@ def test_the_requester_receives_the_exception_of_a_responder(node, topic):
                 assert code_of(error) == "RESPONDER_FAILED" and parts == ["one moment"]
                 said[question] = error.value.message
             assert said["tea"] == "KeyError 'tea'" and said["long"] == "é" * 2_048
-            assert "no JSON" in said["set"]
+            assert "as JSON" in said["set"]
             await until(lambda: len(errors) == 3)
 
     run(main)
@@ -384,7 +384,7 @@ def test_errors_for_wrong_arguments_show_the_correct_form():
 
     for make in (Roost, Publisher):
         assert "ws://127.0.0.1:6336" in told(lambda: make("localhost:port"))
-        assert "write 'ws://'" in told(lambda: make(["ftp://a"]))
+        assert "use 'ws://'" in told(lambda: make(["ftp://a"]))
         assert "tokn" in told(lambda: make("ws://a", tokn=1))
         assert "leave out the parentheses" in told(lambda: make("ws://a", token=fetch()))
     assert "as a list" in told(lambda: Roost("ws://a", "ws://b"))
@@ -395,12 +395,26 @@ def test_errors_for_wrong_arguments_show_the_correct_form():
             (lambda: roost.subscribe("a", print), "on_event="),
             (lambda: roost.subscribe("a", on_event=fetch()), "leave out the parentheses"),
             (lambda: roost.consume("a", print, "workers"), "on_event must be a function, not 'workers'"),
+            (lambda: roost.subscribe(["a", "b"]), "one call for each topic"),
             (lambda: roost.respond("a", 4.7), "answer must be a function"),
             (lambda: roost.create_topic("a", retention={"message": 1}), "use messages"),
         ):
             with pytest.raises((TypeError, ValueError), match=words):
                 await call()
         assert "disconnected" in told(lambda: roost.on("disconnect", print))
+
+    run(main)
+
+
+def test_a_publisher_can_exclude_its_own_session(node, topic):
+    async def main():
+        async with Roost(node.url) as roost:
+            await roost.create_topic(topic)
+            gaps = []
+            subscription = await roost.subscribe(topic, on_gap=gaps.append)
+            await roost.publish(topic, "skipped", except_session=roost.session.session_id)
+            await roost.publish(topic, b"\xff")
+            assert (await anext(subscription)).data == b"\xff" and gaps == []
 
     run(main)
 

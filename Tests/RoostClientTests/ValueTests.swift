@@ -136,7 +136,7 @@ struct AddressTests {
         "is refused with what would be right",
         arguments: [
             ("localhost:6336", #"write "ws://localhost:6336""#), ("example.com", #"write "ws://example.com""#),
-            ("ftp://a", #"begins with "ftp://""#), ("ws://", "no address of a node"), ("", "is missing"),
+            ("ftp://a", #"begins with "ftp://""#), ("ws://", "not an address"), ("", "is missing"),
         ])
     func mistakes(address: String, words: String) {
         let error = #expect(throws: RoostError.self) { try NodeURL(address) }

@@ -213,7 +213,7 @@ export class Roost {
   setToken(token: RoostOptions["token"]): void;
   /**
    * Subscribes to one or more topics or wildcards, and resolves when the subscriptions are active. You can pass an
-   * `onEvent` function instead of the options.
+   * `onEvent` function before the options.
    */
   subscribe<Data = any>(
     topic: string, options?: SubscribeOptions<Data> | SubscribeOptions<Data>["onEvent"],
@@ -221,6 +221,9 @@ export class Roost {
   subscribe<Data = any>(
     topics: string[], options?: SubscribeOptions<Data> | SubscribeOptions<Data>["onEvent"],
   ): Promise<Subscription[]>;
+  subscribe<Data = any>(
+    topic: string, onEvent: SubscribeOptions<Data>["onEvent"], options: SubscribeOptions<Data>,
+  ): Promise<Subscription>;
   unsubscribe(subscription: Subscription): Promise<void>;
   /** Publishes a message. Retries with the same id until a node responds or the timeout expires. */
   publish(topic: string, message: unknown, options?: PublishOptions): Promise<Published>;

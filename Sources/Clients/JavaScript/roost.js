@@ -8,7 +8,7 @@
  * The state machine is in roost/machine.js. This file connects it to WebSockets, timers and promises. The types
  * and their descriptions are in roost.d.ts.
  */
-import { RoostError, subscriptionEnded } from "./roost/error.js";
+import { RoostError, endedBefore, invalid, subscriptionEnded } from "./roost/error.js";
 import { Follower, topicMatches } from "./roost/follower.js";
 import { PUBLISH_LIMIT_MS, ANSWER_GRACE_MS, FAILURE_LIMIT } from "./roost/limits.js";
 import { createMachine } from "./roost/machine.js";
@@ -69,7 +69,7 @@ export class Roost {
 
   on(name, listener) {
     check({ [name]: listener }, "state, connected, disconnected, gap, expiring, error");
-    const entry = [name, listener];
+    const entry = [name, checkHandler(listener)];
     this.#driver.listeners.add(entry);
     return () => this.#driver.listeners.delete(entry);
   }
@@ -82,8 +82,8 @@ export class Roost {
     this.#driver.setToken(token);
   }
 
-  async subscribe(topics, given = {}) {
-    const options = typeof given === "function" ? { onEvent: given } : given;
+  async subscribe(topics, given = {}, more) {
+    const options = isFunction(given) ? { ...more, onEvent: given } : given;
     check(
       options,
       "since, filters, onEvent, onGap, onPresence, onTyping, onEnd, timeout, onRequest, group, ack, ackTimeout",
@@ -99,12 +99,12 @@ export class Roost {
     return this.#driver.ask("unsubscribe", subscription);
   }
 
-  consume(topic, group, onEvent, options) {
-    return this.subscribe(topic, { group, ack: true, ...options, onEvent });
+  async consume(topic, group, onEvent, options) {
+    return this.subscribe(topic, checkHandler(onEvent), { group, ack: true, ...options });
   }
 
-  respond(topic, onRequest) {
-    return this.subscribe(topic, { onRequest });
+  async respond(topic, onRequest) {
+    return this.subscribe(topic, { onRequest: checkHandler(onRequest) });
   }
 
   async request(topicName, message, options = {}) {
@@ -124,6 +124,7 @@ export class Roost {
 
   async publish(topicName, message, options = {}) {
     check(options, "ack, messageId, event, key, ttl, timeout, readers, encoding, headers, except");
+    if (ArrayBuffer.isView(message)) throw invalid('Use encoding: "base64" for bytes.');
     const { timeout = PUBLISH_LIMIT_MS, ...given } = options;
     const attributes = { topicName, message, ack: "accepted", messageId: randomId(), ...given };
     try {
@@ -222,7 +223,7 @@ function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
   const answerer = (method) => {
     const own = attempt;
     return async (attributes) => {
-      if (attempt !== own) throw new RoostError("DISCONNECTED", `The connection ended before the ${method}.`);
+      if (attempt !== own) throw endedBefore(method);
       return ask("request", method, attributes, { isOwn: true });
     };
   };
@@ -238,7 +239,7 @@ function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
         const load = () => import(/* webpackIgnore: true */ /* @vite-ignore */ NODE_SOCKETS).catch((error) => error);
         WebSocket ??= (await load()).default;
         if (!WebSocket) {
-          return stepOwn("close", new RoostError("NOT_SUPPORTED", "Node before 22 needs: npm install ws"));
+          return stepOwn("close", new RoostError("NOT_SUPPORTED", "No WebSocket: run npm install ws"));
         }
         if (attempt !== own) return;
         step("dialing");
@@ -310,7 +311,7 @@ function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
 
   const keepToken = (given) => {
     token = given;
-    machine.canRenew = typeof token === "function";
+    machine.canRenew = isFunction(token);
   };
 
   keepToken(token);
@@ -329,12 +330,20 @@ function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
 }
 
 /** Throws on unknown names, so that typos are not silently ignored. */
-function check(given, known) {
+function check(given = {}, known) {
+  if (typeof given !== "object") throw invalid("Options must be an object.");
   for (const name in given) {
-    if (known.split(", ").includes(name)) continue;
-    throw new RoostError("INVALID_MESSAGE", `No "${name}"; there are ${known}.`);
+    if (!known.split(", ").includes(name)) throw invalid(`"${name}" is not one of: ${known}.`);
   }
 }
+
+const isFunction = (value) => typeof value === "function";
+
+/** Returns the handler, or throws if it is missing. A worker without one would acknowledge jobs that nobody did. */
+const checkHandler = (handler) => {
+  if (isFunction(handler)) return handler;
+  throw invalid("The handler must be a function.");
+};
 
 /** Returns monotonic time in milliseconds. */
 const clock = () => performance.now();

@@ -51,7 +51,7 @@ struct Link {
     /// Records that a subscription has ended. The error is `nil` if the caller ended it.
     mutating func followerEnded(_ follower: FollowerID, _ error: RoostError?) {
         if let (call, _) = unsettled.removeValue(forKey: follower) {
-            perform(.settle(call, .failure(error ?? RoostError(.closed, "The subscription was ended."))))
+            perform(.settle(call, .failure(error ?? RoostError(.closed, "The subscription has ended."))))
         } else {
             tell(follower, .ended(error))
         }

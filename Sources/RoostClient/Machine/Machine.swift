@@ -203,7 +203,7 @@ package struct Machine {
     ) {
         if let refusal { return link.perform(.settle(call, .failure(refusal))) }
         guard link.outbox.count < settings.outboxLimit else {
-            let error = RoostError(.outboxFull, "\(settings.outboxLimit) requests wait for an answer.")
+            let error = RoostError(.outboxFull, "\(settings.outboxLimit) calls are already waiting.")
             return link.perform(.settle(call, .failure(error)))
         }
         link.outbox.add(
@@ -315,7 +315,7 @@ package struct Machine {
         case .connect:
             url = nodes[turn]
             link.perform(.connect(nodes[turn]))
-        case .abandon: closed(1006, "no session in time")
+        case .abandon: closed(1006, "connect timeout")
         case .checkSilence: checkSilence()
         case .renew:
             renewedAt = link.now
@@ -328,7 +328,7 @@ package struct Machine {
     /// Sends a ping to a silent node, and disconnects if there is still no answer. This detects half-open connections,
     /// which report no error.
     private mutating func checkSilence() {
-        if isSilent { return closed(1006, "the node fell silent") }
+        if isSilent { return closed(1006, "ping timeout") }
         isSilent = true
         start(.checkSilence, after: Self.silenceLimit)
         link.perform(.send(Array(#"{"method":"ping"}"#.utf8)))
@@ -336,7 +336,7 @@ package struct Machine {
 
     private mutating func sweep() {
         let now = link.now
-        let error = RoostError(.timeout, "No node answered in time. What was sent may have been done.\(trouble)")
+        let error = RoostError(.timeout, "No reply arrived in time; the outcome is unknown.\(trouble)")
         for request in link.outbox.remove(where: { $0.deadline <= now }) { deliverResult(request, .failure(error)) }
         for id in link.unsettled.filter({ $0.value.deadline <= now }).keys.sorted() {
             subscriptions.remove(id, error, &link)
@@ -477,8 +477,8 @@ package struct Machine {
             if isGuilty { failures = 0 }  // the nodes were not to blame
             let error =
                 isGuilty && code == 1009
-                ? RoostError(.messageTooLarge, "The node takes no message of this size.")
-                : RoostError(.disconnected, "The connection ended before the answer (\(code) \(reason)).")
+                ? RoostError(.messageTooLarge, "The message is too large.")
+                : RoostError(.disconnected, "The connection ended before the reply (\(code) \(reason)).")
             deliverResult(request, .failure(error))
         }
         guard let url else { return }

@@ -29,7 +29,7 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
         guard ["ws", "wss", "http", "https"].contains(address[..<end]) else {
             return "\"\(address)\" begins with \"\(address[..<end])://\": write \"ws://\", or \"wss://\" for TLS."
         }
-        return "\"\(address)\" is no address of a node, such as ws://127.0.0.1:6336."
+        return "\"\(address)\" is not an address such as ws://127.0.0.1:6336."
     }
 
     private init?(reading address: String) {

@@ -39,7 +39,7 @@ struct Subscriptions {
     /// Adds a follower. Returns an error if that is not possible.
     mutating func add(_ id: FollowerID, _ follower: Follower, _ link: inout Link) -> RoostError? {
         let topic = follower.topic
-        if topic.contains(",") { return RoostError(.invalidMessage, "A topic's name has no comma.") }
+        if topic.contains(",") { return RoostError(.invalidMessage, "Topics cannot contain commas.") }
         let feed = feeds[topic]
         let isFollowed = feed != nil || absent.contains { followers[$0]?.topic == topic }
         if feed?.group != nil || (follower.options.group != nil && isFollowed) {

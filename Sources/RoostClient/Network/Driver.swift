@@ -303,9 +303,9 @@ actor Driver {
         do {
             fetched = try await fetch()
         } catch {
-            throw RoostError(.authFailed, "The function for tokens has failed: \(describe(error))")
+            throw RoostError(.authFailed, "The token function failed: \(describe(error))")
         }
-        guard !fetched.isEmpty else { throw RoostError(.authFailed, "The function for tokens returned an empty text.") }
+        guard !fetched.isEmpty else { throw RoostError(.authFailed, "The token function returned an empty string.") }
         return fetched
     }
 

@@ -1,4 +1,4 @@
-import { RoostError } from "./error.js";
+import { invalid } from "./error.js";
 
 /** Returns the URL of a node's WebSocket endpoint. Replaces `http` with `ws`, and appends `/live` to the path. */
 export function addressOf(text) {
@@ -8,7 +8,7 @@ export function addressOf(text) {
     url.pathname = url.pathname.replace(/(\/live|\/)?$/, "/live");
     if (url.protocol.startsWith("ws")) return url.href;
   } catch {} // the error is thrown below
-  throw new RoostError("INVALID_MESSAGE", `"${text}" is no address of a node, such as ws://localhost:6336.`);
+  throw invalid(`"${text}" is not an address such as ws://localhost:6336.`);
 }
 
 /** Hosts that only this machine can reach, and hosts that only a private network can reach (RFC 1918, RFC 4193). */

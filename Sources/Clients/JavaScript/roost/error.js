@@ -12,3 +12,9 @@ export class RoostError extends Error {
 
 /** The error for calls on a subscription that has ended. */
 export const subscriptionEnded = () => new RoostError("CLOSED", "The subscription has ended.");
+
+/** The error for a wrong argument. */
+export const invalid = (message) => new RoostError("INVALID_MESSAGE", message);
+
+/** The error for a call that a lost connection has interrupted. */
+export const endedBefore = (what) => new RoostError("DISCONNECTED", `Disconnected before the ${what}.`);

@@ -9,6 +9,8 @@ const SPREAD_MS = 60_000;
 /** A special offset that marks a partition as fully read, along with those from earlier runs of its node. */
 const COMPLETE = Number.MAX_SAFE_INTEGER;
 
+const { entries, fromEntries, hasOwn, keys } = Object;
+
 /** Whether marking `last` as complete also covers `partition`: both have the same node, and `last` is not older. */
 function isWithin(partition, last) {
   if (partition === last) return true;
@@ -22,11 +24,11 @@ function isWithin(partition, last) {
 /** Returns the last read offset of a partition, or 0 if there is none. */
 export function offsetIn(place, partition) {
   if (partition in place) return place[partition];
-  return Object.keys(place).some((last) => place[last] === COMPLETE && isWithin(partition, last)) ? COMPLETE : 0;
+  return keys(place).some((last) => place[last] === COMPLETE && isWithin(partition, last)) ? COMPLETE : 0;
 }
 
 /** Returns the entries of a cursor that also stand for all earlier runs of a node. */
-const completeOf = (cursor) => Object.fromEntries(Object.entries(cursor).filter(([, offset]) => offset === COMPLETE));
+const completeOf = (cursor) => fromEntries(entries(cursor).filter(([, offset]) => offset === COMPLETE));
 
 export const isWildcard = (topic) => /[+#]/.test(topic);
 
@@ -71,7 +73,7 @@ export class Follower {
    */
   get cursor() {
     if (!isWildcard(this.topic)) return { ...this.place(this.topic) };
-    return Object.fromEntries([...this.places].map(([topic, place]) => [topic, { ...place }]));
+    return fromEntries([...this.places].map(([topic, place]) => [topic, { ...place }]));
   }
 
   place(topic) {
@@ -82,7 +84,7 @@ export class Follower {
   /** Advances to a node's cursor for one topic. Never moves back. */
   advance(topic, cursor) {
     const place = this.place(topic);
-    for (const [partition, offset] of Object.entries(cursor)) {
+    for (const [partition, offset] of entries(cursor)) {
       if (offset <= offsetIn(place, partition)) continue;
       // This entry replaces those of all earlier runs, so positions stay small however often nodes restart.
       if (offset === COMPLETE) for (const each in place) if (isWithin(each, partition)) delete place[each];
@@ -97,7 +99,7 @@ export class Follower {
    * It sends them again when it receives them.
    */
   start({ cursor, recovered = true, missed = 0 }) {
-    for (const [topic, place] of Object.entries(isWildcard(this.topic) ? cursor : { [this.topic]: cursor })) {
+    for (const [topic, place] of entries(isWildcard(this.topic) ? cursor : { [this.topic]: cursor })) {
       if (this.#tables.has(topic)) this.places.delete(topic);
       // The node resumes from the earliest position of all overlapping subscriptions, so only the `COMPLETE` entries of
       // its cursor are valid for all of them.
@@ -113,12 +115,12 @@ export class Follower {
    */
   lose(topic, now) {
     if (!this.places.has(topic)) return;
-    this.#lost.push({ topic, time: now, partitions: Object.keys(this.place(topic)) });
+    this.#lost.push({ topic, time: now, partitions: keys(this.place(topic)) });
     while (now - this.#lost[0].time >= SPREAD_MS) {
       const { topic, partitions } = this.#lost.shift();
       const place = this.place(topic);
       for (const partition of partitions) delete place[partition];
-      if (!Object.keys(place).length) this.places.delete(topic);
+      if (!keys(place).length) this.places.delete(topic);
     }
   }
 
@@ -148,8 +150,8 @@ export class Follower {
    * to the topic.
    */
   #wants({ event, data }) {
-    return Object.entries(this.options.filters ?? {}).every(([key, value]) =>
-      key === "EventType" ? event === value : data && Object.hasOwn(data, key) && isEqual(data[key], value));
+    return entries(this.options.filters ?? {}).every(([key, value]) =>
+      key === "EventType" ? event === value : data && hasOwn(data, key) && isEqual(data[key], value));
   }
 
   /**
@@ -170,7 +172,7 @@ export class Follower {
     const copies = isNear(earlier) ? places : {};
     const { since } = this.options;
     const start = Object(isWildcard(this.topic) ? since?.[topic] : since);
-    if (Object.keys(copies).some((each) => copies[each] <= offsetIn(start, each))) return true;
+    if (keys(copies).some((each) => copies[each] <= offsetIn(start, each))) return true;
     remember(this.copies, id, [time, { ...copies, [partition]: offset }]);
     remember(this.#recent, id, time);
     return false;
@@ -194,8 +196,7 @@ export function dropOldest(collection, limit) {
 export function isEqual(a, b) {
   if (a === b) return true;
   if (Object(a) !== a || Object(b) !== b || Array.isArray(a) !== Array.isArray(b)) return false;
-  const keys = Object.keys(a);
-  return keys.length === Object.keys(b).length && keys.every((key) => Object.hasOwn(b, key) && isEqual(a[key], b[key]));
+  return keys(a).length === keys(b).length && keys(a).every((key) => hasOwn(b, key) && isEqual(a[key], b[key]));
 }
 
 /** Returns a 32-bit hash of a text (FNV-1a). */

@@ -1,5 +1,5 @@
 import { addressOf, membersFrom } from "./addresses.js";
-import { RoostError, subscriptionEnded } from "./error.js";
+import { RoostError, endedBefore, subscriptionEnded } from "./error.js";
 import { dropOldest } from "./follower.js";
 import {
   BACK_OFF_BASE_MS, BACK_OFF_LIMIT_MS, CONNECT_LIMIT_MS, DISCOVERED_LIMIT_MS, SILENCE_LIMIT_MS, STABLE_MS,
@@ -51,7 +51,8 @@ export function createMachine(options) {
   let isSilent = false;
 
   const act = (...effect) => effects.push(effect);
-  const fail = (error) => act("emit", "error", error);
+  const emit = (name, value) => act("emit", name, value);
+  const fail = (error) => emit("error", error);
   const after = (milliseconds, timer) => timers.set(timer, now + milliseconds);
   const isConnected = () => state === "connected";
   /** Whether no calls are waiting. */
@@ -99,7 +100,7 @@ export function createMachine(options) {
     request(call, method, attributes, { timeout: limit = timeout, ...options } = {}) {
       const done = (error, value) => act("settle", call, error, value);
       const isFull = outbox.size >= outboxLimit;
-      const error = refusal ?? (isFull && new RoostError("OUTBOX_FULL", `${outboxLimit} requests wait for an answer.`));
+      const error = refusal ?? (isFull && new RoostError("OUTBOX_FULL", `${outboxLimit} calls are already waiting.`));
       if (error) done(error);
       else outbox.add({ method, attributes, deadline: now + limit, done, ...options });
     },
@@ -182,7 +183,7 @@ export function createMachine(options) {
     },
     pong: () => outbox.pong(),
     auth({ data }) {
-      act("emit", "expiring", { expiresAt: data.expires_at });
+      emit("expiring", { expiresAt: data.expires_at });
       if (canRenew) after(Math.max(0, renewedAt + RENEWAL_MS - now), renew);
     },
     error: ({ code, error }) => fail(new RoostError(code, error)),
@@ -196,7 +197,7 @@ export function createMachine(options) {
   };
 
   const abandon = () => {
-    inputs.closed(1006, "no session in time");
+    inputs.closed(1006, "connect timeout");
   };
 
   /**
@@ -204,7 +205,7 @@ export function createMachine(options) {
    * error.
    */
   const silent = () => {
-    if (isSilent) return inputs.closed(1006, "the node fell silent");
+    if (isSilent) return inputs.closed(1006, "ping timeout");
     isSilent = true;
     after(SILENCE_LIMIT_MS, silent);
     act("send", '{"method":"ping"}');
@@ -216,8 +217,8 @@ export function createMachine(options) {
   };
 
   const sweep = () => {
-    const late = new RoostError("TIMEOUT", "No answer in time; it may have been done.");
-    giveUp((each) => each.deadline <= now, late);
+    const cause = session ? "No reply from" : "Cannot connect to";
+    giveUp((each) => each.deadline <= now, new RoostError("TIMEOUT", `${cause} ${url}; the outcome is unknown.`));
     subscriptions.retry();
   };
 
@@ -238,7 +239,7 @@ export function createMachine(options) {
     connectedAt = now;
     timers.delete(abandon);
     change("connected");
-    act("emit", "connected", { ...session, url });
+    emit("connected", { ...session, url });
     subscriptions.next();
     outbox.preferOwn(); // subscriptions then receive the messages that are published next
     if (discover) findNodes();
@@ -309,17 +310,17 @@ export function createMachine(options) {
     act("disconnect");
     change(next);
     subscriptions.disconnected();
-    const lost = new RoostError("DISCONNECTED", `The connection ended before the answer (${code} ${reason}).`);
-    const large = new RoostError("MESSAGE_TOO_LARGE", "The node takes no message of this size.");
+    const lost = endedBefore(`reply (${code} ${reason})`);
+    const large = new RoostError("MESSAGE_TOO_LARGE", "The message is too large.");
     for (const { done, strikes } of outbox.disconnected(code, code === 1012 || reason.startsWith("AUTH_"))) {
       if (isGuilty(strikes)) failures = 0; // the nodes were not to blame
       done(code === 1009 && isGuilty(strikes) ? large : lost, undefined, strikes);
     }
-    act("emit", "disconnected", { code, reason, node, url, retryInMs });
+    emit("disconnected", { code, reason, node, url, retryInMs });
   };
 
   const change = (next) => {
-    if (state !== next) act("emit", "state", (state = next));
+    if (state !== next) emit("state", (state = next));
   };
 
   inputs.setNodes(nodes);

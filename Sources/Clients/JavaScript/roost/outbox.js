@@ -1,4 +1,4 @@
-import { RoostError } from "./error.js";
+import { invalid } from "./error.js";
 import { WINDOW, DEPTH, SUSPECT, GUILTY } from "./limits.js";
 
 /** Close codes for client errors: a protocol violation, or a message with a bad type, encoding or size. */
@@ -104,11 +104,11 @@ function encode(frame) {
   try {
     const text = JSON.stringify(frame);
     // JSON.stringify writes only lone surrogates in this form. After an escaped backslash, "ud800" is normal text.
-    if (/(^|[^\\])(\\\\)*\\ud[89a-f]/.test(text)) throw Error("half of a character (a lone surrogate)");
-    if (text.length > DEPTH && !nestsWithin(frame, DEPTH)) throw Error(`more than ${DEPTH - 2} levels`);
+    if (/(^|[^\\])(\\\\)*\\ud[89a-f]/.test(text)) throw Error("A string has a lone surrogate.");
+    if (text.length > DEPTH && !nestsWithin(frame, DEPTH)) throw Error(`Nested over ${DEPTH - 2} levels deep.`);
     return text;
   } catch ({ message }) {
-    throw new RoostError("INVALID_MESSAGE", message);
+    throw invalid(message);
   }
 }
 

@@ -1,4 +1,4 @@
-import { RoostError } from "./error.js";
+import { RoostError, invalid } from "./error.js";
 import { isEqual, isWildcard, offsetIn, topicMatches } from "./follower.js";
 import { RESUME_ATTEMPTS } from "./limits.js";
 import { isGuilty } from "./outbox.js";
@@ -6,8 +6,9 @@ import { createPresence } from "./presence.js";
 
 const TRANSIENT = ["TOPIC_NOT_FOUND", "RATE_LIMIT_EXCEEDED", "INTERNAL_ERROR", "NOT_REPLICATED", "TIMEOUT"];
 
+const membersOf = (feed) => [...feed.members];
 /** Returns the followers of a feed that have a position to resume from. */
-const startedOf = (feed) => [...feed.members].filter((each) => each.started);
+const startedOf = (feed) => membersOf(feed).filter((each) => each.started);
 const isStarted = (feed) => startedOf(feed).length > 0;
 
 /**
@@ -40,10 +41,10 @@ export function createSubscriptions({ act, ask, fail, isConnected, now, isFormer
   const add = (follower) => {
     const { topic } = follower;
     const { group } = follower.options;
-    if (topic.includes(",")) return new RoostError("INVALID_MESSAGE", "No topic has a comma: give an array.");
+    if (topic.includes(",")) return invalid("Topics cannot contain commas.");
     const feed = feeds.get(topic) ?? createFeed(topic, group);
     if (feed.members.size && (group || feed.group)) {
-      return new RoostError("ALREADY_SUBSCRIBED", "Use another client for this.");
+      return new RoostError("ALREADY_SUBSCRIBED", "A queue group needs its own client.");
     }
     feeds.set(topic, feed);
     follower.copies = copies;
@@ -71,7 +72,7 @@ export function createSubscriptions({ act, ask, fail, isConnected, now, isFormer
 
   /** Ends all followers of a feed that the node no longer sends. */
   const end = (feed, error) => {
-    const members = [...feed.members];
+    const members = membersOf(feed);
     feed.members.clear();
     drop(feed);
     for (const follower of members) finish(follower, error);
@@ -116,7 +117,7 @@ export function createSubscriptions({ act, ask, fail, isConnected, now, isFormer
   const receivers = (topic) => {
     const sources = [...wildcards].filter((each) => each.topic !== topic && topicMatches(each.topic, topic));
     if (feeds.has(topic)) sources.unshift(feeds.get(topic));
-    return sources.some(isChanging) ? [] : sources.flatMap((feed) => [...feed.members].filter((each) => each.live));
+    return sources.some(isChanging) ? [] : sources.flatMap((feed) => membersOf(feed).filter((each) => each.live));
   };
 
   const event = (event) => {
@@ -302,7 +303,7 @@ export function createSubscriptions({ act, ask, fail, isConnected, now, isFormer
     const followers = related(feed).flatMap(startedOf);
     const of = (topic) => {
       const places = followers.filter((each) => topicMatches(each.topic, topic)).map((each) => each.place(topic));
-      const partitions = [...new Set(places.flatMap((each) => Object.keys(each)))];
+      const partitions = [...new Set(places.flatMap(Object.keys))];
       const offsets = partitions.map((key) => [key, Math.min(...places.map((each) => offsetIn(each, key)))]);
       return Object.fromEntries(offsets.filter(([, offset]) => offset > 0));
     };
@@ -335,7 +336,7 @@ export function createSubscriptions({ act, ask, fail, isConnected, now, isFormer
   const keepPresence = (topic, state) => {
     const feed = feeds.get(topic);
     if (feed) feed.presence.state = state;
-    return feed && ![...feed.members].some((each) => each.live);
+    return feed && !membersOf(feed).some((each) => each.live);
   };
 
   /**

@@ -16,7 +16,7 @@ EXAMPLE = "ws://127.0.0.1:6336"
 def live_url(address: str) -> str:
     """The URL of a node's WebSocket endpoint: `http` becomes `ws`, and `/live` is appended to the path."""
     if not isinstance(address, str):
-        raise RoostError("INVALID_MESSAGE", f"{address!r} is no address: write a text such as {EXAMPLE!r}.")
+        raise RoostError("INVALID_MESSAGE", f"{address!r} is not a string such as {EXAMPLE!r}.")
     try:
         parts = urlsplit(address if "://" in address else f"ws://{address}")
         scheme, port = SCHEMES[parts.scheme], parts.port
@@ -35,8 +35,8 @@ def _trouble(address: str) -> str:
     """Returns the error message for an invalid address."""
     scheme, separator, _ = address.partition("://")
     if separator and scheme not in SCHEMES:
-        return f"{address!r} begins with {scheme + separator!r}: write 'ws://', or 'wss://' for TLS."
-    return f"{address!r} is no address of a node, such as {EXAMPLE!r}."
+        return f"{address!r} begins with {scheme + separator!r}: use 'ws://', or 'wss://' for TLS."
+    return f"{address!r} is not an address such as {EXAMPLE!r}."
 
 
 def _reach(host: str) -> str:

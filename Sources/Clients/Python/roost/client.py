@@ -46,7 +46,7 @@ class Roost:
         ssl: ssl.SSLContext | None = None,
     ):
         if misplaced:
-            raise TypeError("Roost takes one argument without a name: give several nodes as a list, and token=…")
+            raise TypeError("pass several nodes as a list, and options as keyword arguments such as token=…")
         _check_token(token)
         self._machine = Machine(
             nodes,
@@ -133,7 +133,7 @@ class Roost:
         `on_typing` makes the connection a member of the topic. Any callback may be a coroutine function.
         """
         if misplaced:
-            raise TypeError("subscribe takes one topic, and everything else by name, such as on_event=…")
+            raise TypeError("subscribe takes one topic; pass options as keyword arguments such as on_event=…")
         functions = {"gap": on_gap, "presence": on_presence, "typing": on_typing, "end": on_end}
         for name, function in {"event": on_event, **functions}.items():
             check_function(f"on_{name}", function)
@@ -205,6 +205,7 @@ class Roost:
         key: str | None = None,
         ttl: float | None = None,
         headers: dict[str, str] | None = None,
+        except_session: str | None = None,
         timeout: float = PUBLISH_LIMIT,
     ) -> Published:
         """
@@ -215,8 +216,10 @@ class Roost:
 
         `event` is the event name, and `key` identifies a table row. The message expires after `ttl` seconds. Set
         `message_id` to retry safely after your process restarts. Retries after 5 minutes may cause duplicates.
+        The session with the id `except_session` does not receive the message.
         """
         optional = {"event": event, "key": key, "ttl": None if ttl is None else round(ttl * 1_000), "headers": headers}
+        optional["except"] = except_session
         if isinstance(message, bytes):
             message, optional["encoding"] = base64.b64encode(message).decode(), "base64"
         attributes = {
@@ -279,7 +282,7 @@ class Roost:
         """
         unknown = set(retention or ()) - {"messages", "bytes", "seconds"}
         if unknown:
-            raise ValueError(f"retention has {', '.join(map(repr, unknown))}: use messages, bytes and seconds")
+            raise ValueError(f"unknown retention limit {', '.join(map(repr, unknown))}: use messages, bytes or seconds")
         optional = {
             "kind": kind,
             "durability": durability,
@@ -339,6 +342,8 @@ class Roost:
     # Subscriptions
 
     async def _subscribe(self, topic: str, options: Options, functions: Mapping[str, Function | None]) -> Subscription:
+        if not isinstance(topic, str):
+            raise TypeError(f"topic must be a str, not {topic!r}: use one call for each topic, or a wildcard")
         machine, driver = self._machine, self._driver
         follower = Follower(topic, options)
         inbox = Inbox(lambda: driver.step(machine.pause, follower), lambda: driver.step(machine.proceed, follower))

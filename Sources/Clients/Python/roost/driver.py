@@ -125,11 +125,11 @@ class Driver:
         try:
             token = await outcome(self.token())
         except Exception as error:
-            raise RoostError("AUTH_FAILED", f"The function for tokens has failed: {described(error)}") from error
+            raise RoostError("AUTH_FAILED", f"The token function failed: {described(error)}") from error
         if isinstance(token, str) and token:
             return token
         what = repr(token) if not token else type(token).__name__  # keeps tokens out of logs
-        raise RoostError("AUTH_FAILED", f"The function for tokens returned {what} and not a token, which is a str.")
+        raise RoostError("AUTH_FAILED", f"The token function returned {what}; it must return a non-empty string.")
 
     def _set_timer(self, loop: asyncio.AbstractEventLoop, deadline: float) -> None:
         if self._timer and self._timer.when() <= deadline < math.inf:

@@ -28,7 +28,7 @@ class Listeners:
     def add(self, name: str, listener: Function) -> Callable[[], None]:
         """Adds a listener. Returns a function that removes it."""
         if name not in NAMES:
-            raise ValueError(f"there is no {name!r} to listen to: use one of {', '.join(NAMES)}")
+            raise ValueError(f"unknown event {name!r}: use one of {', '.join(NAMES)}")
         check_function("the listener", listener, is_optional=False)
         listeners = self._listeners.setdefault(name, [])
         listeners.append(listener)
@@ -67,7 +67,7 @@ class Listeners:
         try:
             await outcome(listener(error))
         except Exception:
-            _log.exception("A listener for errors has failed.")
+            _log.exception("An error listener raised an exception.")
 
     def start(self, awaitable: Awaitable[Any]) -> None:
         """Runs an awaitable in a separate task."""

@@ -169,7 +169,7 @@ class Machine:
         if self._refusal:
             return done(_copy(self._refusal), None)
         if len(self.outbox) >= self._outbox_limit:
-            return done(RoostError("OUTBOX_FULL", f"{self._outbox_limit} requests wait for an answer."), None)
+            return done(RoostError("OUTBOX_FULL", f"{self._outbox_limit} calls are already waiting."), None)
         deadline = self.now + (self._timeout if timeout is None else timeout)
         self._add(Request(method, attributes, done, deadline, call, once=once, silent=silent, internal=internal))
 
@@ -295,12 +295,12 @@ class Machine:
         self._do(effects.Connect(self._url))
 
     def _abandon(self) -> None:
-        self.closed(1006, "no session in time")
+        self.closed(1006, "connect timeout")
 
     def _check_silence(self) -> None:
         """Pings a silent node, and disconnects if it stays silent. A half-open connection reports no error."""
         if self._is_silent:
-            return self.closed(1006, "the node fell silent")
+            return self.closed(1006, "ping timeout")
         self._is_silent = True
         self._after(SILENCE_LIMIT, self._check_silence)
         self._do(effects.Send('{"method":"ping"}'))
@@ -311,7 +311,7 @@ class Machine:
 
     def _sweep(self) -> None:
         def late() -> RoostError:
-            return RoostError("TIMEOUT", f"No node answered in time. What was sent may have been done.{self._trouble}")
+            return RoostError("TIMEOUT", f"No reply arrived in time; the outcome is unknown.{self._trouble}")
 
         for request in self.outbox.remove(lambda each: each.deadline <= self.now):
             request.finish(late())
@@ -434,9 +434,9 @@ class Machine:
             if is_guilty:
                 self._failures = 0  # the nodes were not to blame
             if is_guilty and code == 1009:
-                request.finish(RoostError("MESSAGE_TOO_LARGE", "The node takes no message of this size."))
+                request.finish(RoostError("MESSAGE_TOO_LARGE", "The message is too large."))
             else:
-                words = f"The connection ended before the answer ({code} {reason})."
+                words = f"The connection ended before the reply ({code} {reason})."
                 request.finish(RoostError("DISCONNECTED", words))
         node = session["node"] if session else None
         details = {"code": code, "reason": reason, "node": node, "url": self._url, "retry_in": retry_in}
@@ -461,7 +461,7 @@ class Machine:
         """Reports that a follower has ended. `error` is None if the caller ended it."""
         if follower in self.unsettled:
             del self.unsettled[follower]
-            error = error or RoostError("CLOSED", f"The subscription to {follower.topic} was ended.")
+            error = error or RoostError("CLOSED", f"The subscription to {follower.topic} has ended.")
             self._do(effects.Settle(follower.call, error))
         else:
             self.notify(follower, "end", error)

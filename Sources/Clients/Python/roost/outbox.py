@@ -134,11 +134,11 @@ def encode(frame: dict[str, Any]) -> str:
         text = json.dumps(frame, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
         text.encode()
     except UnicodeEncodeError:
-        raise RoostError("INVALID_MESSAGE", "A text holds half of a character (a lone surrogate).") from None
+        raise RoostError("INVALID_MESSAGE", "A string contains a lone surrogate.") from None
     except (TypeError, ValueError, RecursionError) as error:
-        raise RoostError("INVALID_MESSAGE", f"This is no JSON value: {error}") from None
+        raise RoostError("INVALID_MESSAGE", f"Cannot encode the value as JSON: {error}") from None
     if len(text) > DEPTH and not _nests_within(frame, DEPTH):
-        raise RoostError("INVALID_MESSAGE", f"The message nests too deep: at most {DEPTH - 2} levels.")
+        raise RoostError("INVALID_MESSAGE", f"The message is nested more than {DEPTH - 2} levels deep.")
     return text
 
 

@@ -75,11 +75,11 @@ class Subscriptions:
         """Adds a follower. Returns an error if that is not possible."""
         topic, group = follower.topic, follower.options.group
         if "," in topic:
-            return RoostError("INVALID_MESSAGE", "A topic's name has no comma: give a list.")
+            return RoostError("INVALID_MESSAGE", "Topics cannot contain commas.")
         feed = self.feeds.get(topic)
         is_followed = feed or any(each.topic == topic for each in self._paused)
         if (feed and feed.group) or (group and is_followed):
-            return RoostError("ALREADY_SUBSCRIBED", f"This client already uses {topic}. Use another client.")
+            return RoostError("ALREADY_SUBSCRIBED", f"A queue group on {topic} needs its own client.")
         follower.copies = self._copies
         self._enter_feed(follower)
         self._joining[follower] = None
