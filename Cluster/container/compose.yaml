@@ -23,17 +23,17 @@ services:
     <<: *node
     environment: {<<: *settings, ROOST_NODE_NAME: node-1, ROOST_ADVERTISE: node-1}
     volumes: ["node-1:/var/lib/roost"]
-    ports: ["6336:6336"]
+    ports: ["6336:6336", "1883:1883"]
   node-2:
     <<: *node
     environment: {<<: *settings, ROOST_NODE_NAME: node-2, ROOST_ADVERTISE: node-2}
     volumes: ["node-2:/var/lib/roost"]
-    ports: ["6337:6336"]
+    ports: ["6337:6336", "1884:1883"]
   node-3:
     <<: *node
     environment: {<<: *settings, ROOST_NODE_NAME: node-3, ROOST_ADVERTISE: node-3}
     volumes: ["node-3:/var/lib/roost"]
-    ports: ["6338:6336"]
+    ports: ["6338:6336", "1885:1883"]
 
 # The files must belong to the user id 6336, which the image uses.
 secrets:

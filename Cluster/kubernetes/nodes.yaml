@@ -41,6 +41,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
           ports:
             - {name: clients, containerPort: 6336}
+            - {name: mqtt, containerPort: 1883}
             - {name: gossip, containerPort: 7336, protocol: UDP}
             - {name: bus, containerPort: 8336}
           # After a crash, a node with a large log takes minutes to start. During this time it is alive, but not ready.

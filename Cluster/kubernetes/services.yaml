@@ -22,3 +22,4 @@ spec:
   selector: {app: roost}
   ports:
     - {name: clients, port: 6336, targetPort: clients}
+    - {name: mqtt, port: 1883, targetPort: mqtt}

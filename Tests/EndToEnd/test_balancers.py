@@ -20,6 +20,7 @@ from certificates import Authority
 from cluster import BINARY, LIMIT, ROOT, Cluster, Node, eventually, free_port
 from javascript import needs_chromium
 from live import Live, Refused
+from mqtt import Packets
 from test_console import Console
 from test_disk_trouble import SOURCE, Disk
 from test_rolling_restart import OLD, Load, await_caught_up
@@ -155,7 +156,9 @@ class HAProxy(Proxy):
     def start(self):
         pem, self.socket = self.folder / "roost.pem", self.folder / "admin.sock"
         pem.write_text(self.certificate.read_text() + self.key.read_text())
+        self.mqtt = free_port()
         changes = {
+            "bind :8883": f"bind 127.0.0.1:{self.mqtt}",
             "bind :80": f"bind 127.0.0.1:{self.plain}", "bind :443": f"bind 127.0.0.1:{self.port}",
             "/etc/haproxy/roost.pem": str(pem), "/run/haproxy/admin.sock": str(self.socket), "10.0.0.": NETWORK,
         }  # fmt: skip
@@ -256,6 +259,14 @@ class Requests(threading.Thread):
             self.count += 1
             if status != 200:
                 self.failures.append(status)
+
+
+@pytest.mark.parametrize("proxy", [HAProxy], ids=["haproxy"], indirect=True)
+def test_mqtt_clients_connect_through_the_proxy(proxy):
+    plain = socket.create_connection(("127.0.0.1", proxy.mqtt), LIMIT)
+    with proxy.authority.context().wrap_socket(plain, server_hostname="127.0.0.1") as client:
+        client.sendall(Packets(4).connect("device", user="bob", password=token("bob", roles=["reader"])))
+        assert client.recv(4) == b"\x20\x02\x00\x00"  # CONNACK: accepted
 
 
 def test_users_can_do_only_what_their_roles_allow(proxy, nodes):
