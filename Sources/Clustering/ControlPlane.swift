@@ -213,7 +213,7 @@ package struct ControlPlane {
 
     /// The counted subscriptions of the peers, for an event loop that started after they were announced.
     package var peerSubscribers: [PresenceEvent] {
-        replication.presence.peerEntries.filter { $0.key.place.kind == .subscribers }.map { event(of: $0) }
+        replication.presence.peerEntries.filter { $0.key.scope.kind == .subscribers }.map { event(of: $0) }
     }
 
     private func name(of node: NodeID) -> String {

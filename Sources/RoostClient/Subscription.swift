@@ -55,7 +55,7 @@ public final class Subscription: AsyncSequence, Sendable {
     }
 
     /// The position after the last message that you have read. To resume from there later, pass it as `since`.
-    public var cursor: Cursor { Cursor(mailbox.places, of: topic) }
+    public var cursor: Cursor { Cursor(mailbox.cursors, of: topic) }
 
     /// Whether the subscription started or last resumed without losing messages.
     public var isRecovered: Bool { mailbox.isRecovered }

@@ -53,7 +53,7 @@ final class Bench {
         _ = ledger.drainMailbox()
         shard = Shard(
             settings: settings, access: access, ledger: ledger,
-            place: ShardLocation(origin: ledger.home, loop: 0, loops: 1),
+            location: ShardLocation(origin: ledger.home, loop: 0, loops: 1),
             topics: topics, heads: heads, deliveredThrough: ledger.sequence)
     }
 
@@ -220,10 +220,10 @@ final class Bench {
             precondition(lists[list]?.contains(connection) != true, "joined twice")
             lists[list, default: []].append(connection)
         case .leave(let list, let connection):
-            guard let place = lists[list]?.firstIndex(of: connection) else {
+            guard let location = lists[list]?.firstIndex(of: connection) else {
                 preconditionFailure("left without joining")
             }
-            lists[list]!.remove(at: place)
+            lists[list]!.remove(at: location)
         case .dropList(let list):
             precondition(lists[list] == [], "a list with receivers was dropped")
             lists[list] = nil
@@ -285,10 +285,10 @@ final class Bench {
         let words = changes.map { change in
             switch change {
             case .set(let key, let entry):
-                "set \(key.place.kind) \(key.place.topic) \(key.connection)"
-                    + (entry.state.isEmpty || key.place.kind == .responder || key.place.kind == .groupMember
+                "set \(key.scope.kind) \(key.scope.topic) \(key.connection)"
+                    + (entry.state.isEmpty || key.scope.kind == .responder || key.scope.kind == .groupMember
                         ? "" : " \(String(decoding: entry.state, as: UTF8.self))")
-            case .remove(let key): "remove \(key.place.kind) \(key.place.topic) \(key.connection)"
+            case .remove(let key): "remove \(key.scope.kind) \(key.scope.topic) \(key.connection)"
             }
         }
         if echoing { tellPresence(changes, node: node, id: ledger.home.node) }
@@ -309,14 +309,14 @@ final class Bench {
                 presences[key] = nil
                 (what, entry) = (.left, before!)
             }
-            let count = presences.keys.count { $0.place == change.key.place }
+            let count = presences.keys.count { $0.scope == change.key.scope }
             return PresenceEvent(what, change.key, entry, node: node, id: id, count: count)
         }
         run { $0.presenceChanged(events, at: now, into: &$1) }
     }
 
     private func listPresence(_ id: ReadID, _ name: TopicName, _ limit: Int) {
-        let found = presences.filter { $0.key.place == PresenceScope(kind: .member, topic: name) }
+        let found = presences.filter { $0.key.scope == PresenceScope(kind: .member, topic: name) }
         let members = found.sorted { $0.key < $1.key }.map {
             PresenceList.Member(node: "home", connection: $0.key.connection, entry: $0.value)
         }
@@ -337,8 +337,8 @@ enum Words {
     static func of(_ reply: Reply) -> String {
         switch reply {
         case .subscribed(let filter, let cursors, let recovered, let missed):
-            let places = cursors.map { filter.exact == nil ? "\($0.topic)\(of($0.cursor))" : of($0.cursor) }
-            return "subscribed \(filter) \(places.joined(separator: " "))" + (recovered ? "" : " missed \(missed)")
+            let locations = cursors.map { filter.exact == nil ? "\($0.topic)\(of($0.cursor))" : of($0.cursor) }
+            return "subscribed \(filter) \(locations.joined(separator: " "))" + (recovered ? "" : " missed \(missed)")
         case .unsubscribed(let filter): return "unsubscribed \(filter)"
         case .published(let topic, let receipt, let level):
             return "published \(topic) \(of(receipt.partition)):\(receipt.offset) \(level)"
@@ -385,17 +385,17 @@ enum Words {
         case .opened(_, let principal, _): return "opened \(principal.user)"
         case .event(let item):
             let message = item.record.message!
-            let place = "\(of(item.record.partition(of: message))):\(message.offset)"
+            let location = "\(of(item.record.partition(of: message))):\(message.offset)"
             let payload = String(decoding: message.payload, as: UTF8.self)
-            guard message.row != nil else { return "event \(message.topic) \(place) \(payload)" }
+            guard message.row != nil else { return "event \(message.topic) \(location) \(payload)" }
             return (item.isSnapshot ? "has" : message.event) + " \(message.topic) \(message.key!) \(payload)"
         case .gap(let name, let gap): return "gap \(name) \(of(gap.partition)):\(gap.from)-\(gap.to) \(gap.reason)"
         case .cursor(let name, let cursor): return "cursor \(name) \(of(cursor))"
         case .subscriptionEnded(let name, let refusal): return "ended \(name) \(refusal.code)"
-        case .presence(let event): return "\(event.what) \(event.key.place.topic) \(event.key.connection)"
+        case .presence(let event): return "\(event.what) \(event.key.scope.topic) \(event.key.connection)"
         case .presenceCount(let name, let count): return "count \(name) \(count)"
         case .typing(let event):
-            return "\(event.what == .left ? "stops" : "types") \(event.key.place.topic) \(event.key.connection)"
+            return "\(event.what == .left ? "stops" : "types") \(event.key.scope.topic) \(event.key.connection)"
         case .request(let request):
             return "request \(request.topic) \(String(decoding: request.payload, as: UTF8.self)) by \(request.user)"
         case .consumer(.delivery(let delivery)):

@@ -370,15 +370,15 @@ struct RequestTests {
     @Test("have numbers that mean nothing on another node, on another loop or after a restart")
     func numbers() {
         let home = TestLedger.origin(1)
-        let places = [
+        let locations = [
             ShardLocation(origin: home, loop: 0), ShardLocation(origin: home, loop: 1),
             ShardLocation(origin: Origin(node: home.node, epoch: Epoch(rawValue: home.epoch.rawValue + 1 << 16))),
             ShardLocation(origin: TestLedger.origin(2)),
         ]
-        let numbers = places.map { place in
+        let numbers = locations.map { location in
             let bench = bench()
             bench.shard = Shard(
-                access: .standard, ledger: bench.ledger, place: place,
+                access: .standard, ledger: bench.ledger, location: location,
                 topics: bench.ledger.registry.sortedEntries.compactMap(\.live))
             let responder = bench.open(0)
             var shown: UInt64 = 0

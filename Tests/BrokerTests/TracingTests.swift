@@ -329,9 +329,9 @@ struct TracingTests {
             return
         }
         var event = TraceEvent(.subscriber, at: bench.now.wall, node: NodeID(rawValue: 2).description)
-        let place = TraceEvent.Client.Place(
+        let location = TraceEvent.Client.Location(
             loop: 0, connection: ConnectionID(index: 1, generation: 1), dialect: "Live")
-        event.client = TraceEvent.Client(user: "bob", session: "s", place: place)
+        event.client = TraceEvent.Client(user: "bob", session: "s", location: location)
         event.outcome = .sent
         receive(.traced(TraceReport(id: order.id, events: [event], node: NodeID(rawValue: 2), loop: 0, loops: 1)))
         read(watcher)
@@ -508,7 +508,7 @@ struct TracingTests {
             message: Stamp(time: HybridTime(rawValue: 9), origin: TestLedger.origin(3)))
         event.client = TraceEvent.Client(
             user: "ann", session: "s",
-            place: TraceEvent.Client.Place(
+            location: TraceEvent.Client.Location(
                 loop: 2, connection: ConnectionID(index: 3, generation: 4), dialect: "Live"))
         (event.outcome, event.reason, event.count, event.data) = (.filtered, "why", 7, [49])
         var late = event

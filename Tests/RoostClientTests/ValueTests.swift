@@ -57,17 +57,17 @@ struct MailboxTests {
     }
 
     @Test("reports the position of the reader, not of waiting messages")
-    func place() async throws {
+    func cursor() async throws {
         let mailbox = mailbox()
         _ = mailbox.put(.advanced(["t": ["p.1": 4]]))
         _ = mailbox.put(try event(5))
         _ = mailbox.put(.advanced(["t": ["p.1": 9]]))
         _ = mailbox.put(try event(10))
-        #expect(mailbox.places == ["t": ["p.1": 4]])
+        #expect(mailbox.cursors == ["t": ["p.1": 4]])
         #expect(try await mailbox.next()?.offset == 5)
-        #expect(mailbox.places == ["t": ["p.1": 5]])
+        #expect(mailbox.cursors == ["t": ["p.1": 5]])
         #expect(try await mailbox.next()?.offset == 10)
-        #expect(mailbox.places == ["t": ["p.1": 10]])
+        #expect(mailbox.cursors == ["t": ["p.1": 10]])
     }
 
     @Test("pauses the node when it is full, and continues when half is read")
@@ -92,7 +92,7 @@ struct MailboxTests {
             let reading = Task { try await mailbox.next() }
             reading.cancel()
             _ = try await reading.value
-            #expect(mailbox.places == ["t": ["p.1": limit]])
+            #expect(mailbox.cursors == ["t": ["p.1": limit]])
         }
     }
 

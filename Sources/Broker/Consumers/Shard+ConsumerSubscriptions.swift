@@ -83,7 +83,9 @@ extension Shard {
         let denial =
             if let name = id.filter.exact {
                 access.refusal(
-                    of: id.group == nil ? .read : .consume, on: name, topics[name].map(readDefinition) ?? access.expectedDefinition(of: name, for: principal), for: principal)
+                    of: id.group == nil ? .read : .consume, on: name,
+                    topics[name].map(readDefinition) ?? access.expectedDefinition(of: name, for: principal),
+                    for: principal)
             } else {
                 access.wildcardRefusal(id.filter, for: principal)
             }

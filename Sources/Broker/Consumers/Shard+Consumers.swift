@@ -71,7 +71,7 @@ extension Shard {
     }
 
     func newConsumerAddress(_ turn: inout Turn) -> ConsumerAddress {
-        ConsumerAddress(origin: place.origin, loop: place.loop, id: turn.nextNumber())
+        ConsumerAddress(origin: location.origin, loop: location.loop, id: turn.nextNumber())
     }
 
     /// Asks the directory for a consumer.
@@ -80,7 +80,7 @@ extension Shard {
         let request = DirectoryMessage.OpenRequest(
             address: consumer.address, account: principal.user, isAdmin: access.isAdmin(principal),
             resumes: consumer.options.resumes, expiry: consumer.options.expiry, will: will)
-        turn.send(.open(consumer.key, request), toDirectoryOf: place.origin)
+        turn.send(.open(consumer.key, request), toDirectoryOf: location.origin)
     }
 
     /// Checks a will like a publish. The node that publishes it later has no session to check.
@@ -186,7 +186,7 @@ extension Shard {
         let snapshot = consumer.isOpen && consumer.isDurable ? consumer.snapshot(isFinal: true).snapshot : nil
         turn.send(
             .close(consumer.key, consumer.address, snapshot, expiry: expiry, keepsWill: keepsWill && consumer.isOpen),
-            toDirectoryOf: place.origin)
+            toDirectoryOf: location.origin)
         if let refusal, let client = consumer.client {
             let pending = consumer.saves.requests + consumer.steps.compactMap(\.request)
             refuse(consumer.isOpen ? pending : [client.request], of: consumer, because: refusal, &turn)
@@ -236,7 +236,7 @@ extension Shard {
             guard !consumer.saves.isInFlight else { return }
             let (snapshot, serial) = consumer.snapshot(isFinal: false)
             consumer.saves.started(size: snapshot.progress.count, through: serial)
-            turn.send(.save(consumer.key, consumer.address, snapshot), toDirectoryOf: place.origin)
+            turn.send(.save(consumer.key, consumer.address, snapshot), toDirectoryOf: location.origin)
         }
     }
 

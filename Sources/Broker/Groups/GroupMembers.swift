@@ -85,7 +85,7 @@ struct GroupMemberAnnouncement {
             let flags = try reader.u8()
             guard flags <= 1 else { return nil }
             ackTimeout = .milliseconds(try reader.count(upTo: Int(Int32.max)))
-            key = GroupKey(topic: event.key.place.topic, name: try reader.string(), acknowledges: flags == 1)
+            key = GroupKey(topic: event.key.scope.topic, name: try reader.string(), acknowledges: flags == 1)
             try reader.requireEnd()
         } catch {
             return nil

@@ -6,7 +6,7 @@ import Model
 /// it. It acknowledges each message by a number that is only valid on its connection.
 package struct GroupMemberships {
     private let settings: ShardSettings
-    private let place: ShardLocation
+    private let location: ShardLocation
     /// Per-connection state. Only group members have an entry, because most connections never join a group.
     private var clients: [ConnectionID: Client] = [:]
     /// The number of memberships that this loop has announced.
@@ -33,9 +33,9 @@ package struct GroupMemberships {
         var told = Cursor()
     }
 
-    package init(settings: ShardSettings, place: ShardLocation) {
+    package init(settings: ShardSettings, location: ShardLocation) {
         self.settings = settings
-        self.place = place
+        self.location = location
     }
 
     /// The group through which a connection receives a topic's messages; nil if it is in none.
@@ -58,7 +58,7 @@ package struct GroupMemberships {
     package mutating func join(_ key: GroupKey, ackTimeout: Duration, _ participant: Participant, _ turn: inout Turn) {
         let (connection, topic) = (participant.connection, key.topic)
         let announcement = GroupMemberAnnouncement(
-            key: key, address: ConnectionAddress(participant, at: place), ackTimeout: ackTimeout
+            key: key, address: ConnectionAddress(participant, at: location), ackTimeout: ackTimeout
         ).encoded
         let before = clients[connection]?.groups[topic]
         guard before?.announcement != announcement else { return }
@@ -181,8 +181,8 @@ package struct GroupMemberships {
     /// Forgets the unacknowledged messages that came from ended runs. Another node redelivers them.
     package mutating func forgetDeliveries(ofRunsExcept living: Set<Origin>) {
         for connection in clients.keys.sorted() {
-            edit(connection) { [place] client in
-                client.work.removeAll { $0.id.origin != place.origin && !living.contains($0.id.origin) }
+            edit(connection) { [location] client in
+                client.work.removeAll { $0.id.origin != location.origin && !living.contains($0.id.origin) }
             }
         }
     }

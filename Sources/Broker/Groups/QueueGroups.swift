@@ -10,7 +10,7 @@ import Model
 /// members.
 package struct QueueGroups {
     private let settings: ShardSettings
-    private let place: ShardLocation
+    private let location: ShardLocation
     private var dispatchers: [GroupKey: GroupDispatcher] = [:]
     /// The groups in `dispatchers`, by topic.
     private var keysOfTopics: [TopicName: ArrivalList<GroupKey>] = [:]
@@ -39,12 +39,12 @@ package struct QueueGroups {
     /// Whether dispatching to groups with acknowledgements is paused, because the node is about to stop.
     private var isPaused = false
 
-    package init(settings: ShardSettings, place: ShardLocation) {
+    package init(settings: ShardSettings, location: ShardLocation) {
         self.settings = settings
-        self.place = place
-        members = GroupMembers(home: place.origin.node)
-        shares = GroupShares(own: place.origin, settings: settings)
-        records = GroupRecords(settings: settings, origin: place.origin)
+        self.location = location
+        members = GroupMembers(home: location.origin.node)
+        shares = GroupShares(own: location.origin, settings: settings)
+        records = GroupRecords(settings: settings, origin: location.origin)
         reader = GroupRecordReader(settings: settings)
     }
 
@@ -91,7 +91,7 @@ package struct QueueGroups {
             return
         }
         if let key = members.remove(event.key) { removeMember(event.key.connection, of: key, &topics, &turn) }
-        guard let announcement, announcement.key.loop(of: place.loops) == place.loop else { return }
+        guard let announcement, announcement.key.loop(of: location.loops) == location.loop else { return }
         let key = announcement.key
         let member = GroupMember(address: announcement.address, ackTimeout: announcement.ackTimeout)
         members.insert(member, of: key, announcedAs: event.key)
@@ -124,7 +124,7 @@ package struct QueueGroups {
         guard let state = topics[key.topic] else { return }
         dispatchers[key] = GroupDispatcher(
             key: key, generation: state.definition.generation, taken: state.heads,
-            members: members[key] ?? LoadBalancer(home: place.origin.node))
+            members: members[key] ?? LoadBalancer(home: location.origin.node))
         dispatchers[key]!.isCaughtUp = true
         keysOfTopics[key.topic].append(key)
     }
@@ -285,7 +285,8 @@ package struct QueueGroups {
         groupsOfDeliveries[number] = key
         turn.expire(.flight(number), at: deadline)
         let peerMessage = GroupDelivery(
-            id: DeliveryID(origin: place.origin, loop: place.loop, number: number), connection: address.connection,
+            id: DeliveryID(origin: location.origin, loop: location.loop, number: number),
+            connection: address.connection,
             session: address.session, key: key, attempt: given.attempts, item: work.item)
         turn.emit(.peerMessage(.work(peerMessage), to: address.node, loop: address.loop))
     }
@@ -317,7 +318,7 @@ package struct QueueGroups {
     private mutating func revoke(
         _ id: DeliveryID, from session: String, _ turn: inout Turn
     ) -> (key: GroupKey, work: GroupDispatcher.Work)? {
-        guard id.origin == place.origin, let key = groupsOfDeliveries[id.number],
+        guard id.origin == location.origin, let key = groupsOfDeliveries[id.number],
             let flight = dispatchers[key]?.revoke(id.number, from: session)
         else { return nil }
         removeInFlight(id.number, flight, &turn)
@@ -338,7 +339,7 @@ package struct QueueGroups {
             let flight = dispatchers[key]!.revoke(number, from: address.session)
         else { return }
         removeInFlight(number, flight, &turn)
-        let id = DeliveryID(origin: place.origin, loop: place.loop, number: number)
+        let id = DeliveryID(origin: location.origin, loop: location.loop, number: number)
         turn.emit(
             .peerMessage(
                 .ackTimedOut(id, from: address.connection, session: address.session), to: address.node,
@@ -564,7 +565,7 @@ package struct QueueGroups {
             drop(key, &topics, &turn)
             if reader.isFinished { start(key, &topics, &turn) }
         case .merged(let before, let after):
-            guard dispatchers[key] != nil, item.record.origin != place.origin else { return }
+            guard dispatchers[key] != nil, item.record.origin != location.origin else { return }
             // Messages that other nodes have settled need not be dispatched here.
             dispatchers[key]!.dropWaiting { after.isSettled($0.offset, of: $0.partition) }
             let earlier = before.start.offsets.keys.filter { after.start[$0] < before.start[$0] }
@@ -589,7 +590,7 @@ package struct QueueGroups {
 
     /// Starts to dispatch messages to a group with acknowledgements, from its recorded progress.
     private mutating func start(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
-        guard dispatchers[key] == nil, key.loop(of: place.loops) == place.loop, let record = records[key],
+        guard dispatchers[key] == nil, key.loop(of: location.loops) == location.loop, let record = records[key],
             topics[key.topic]?.definition.generation == record.generation
         else { return }
         // The group skips partitions that other nodes dispatch. It reads the partitions of this node from the log.
@@ -597,7 +598,7 @@ package struct QueueGroups {
         for (partition, offset) in record.done.offsets { taken.advance(partition, to: offset) }
         dispatchers[key] = GroupDispatcher(
             key: key, generation: record.generation, taken: taken,
-            members: members[key] ?? LoadBalancer(home: place.origin.node))
+            members: members[key] ?? LoadBalancer(home: location.origin.node))
         keysOfTopics[key.topic].append(key)
         if let time = records.scheduleRenewals(at: turn.now.monotonic) { wake(at: time, &turn) }
         dispatchers[key]!.isCaughtUp = true

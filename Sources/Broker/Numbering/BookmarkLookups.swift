@@ -24,10 +24,10 @@ struct BookmarkLookups {
 
     var isFull: Bool { lookups.count >= Self.limit }
 
-    mutating func start(_ lookup: Lookup, at place: ShardLocation, _ turn: inout Turn) {
-        let id = RequestID(origin: place.origin, loop: place.loop, number: turn.nextNumber())
+    mutating func start(_ lookup: Lookup, at location: ShardLocation, _ turn: inout Turn) {
+        let id = RequestID(origin: location.origin, loop: location.loop, number: turn.nextNumber())
         lookups[id.number] = lookup
-        ask([place.origin.node], id, lookup, &turn)
+        ask([location.origin.node], id, lookup, &turn)
     }
 
     /// Records an answer. Returns the lookup if it is finished.

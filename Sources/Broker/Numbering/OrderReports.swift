@@ -39,15 +39,15 @@ struct OrderReports {
 
     /// Sends the waiting reports, and at most `limit` renewals.
     mutating func send(
-        to nodes: [NodeID], from place: ShardLocation, _ topics: Topics, renewing limit: Int, _ turn: inout Turn
+        to nodes: [NodeID], from location: ShardLocation, _ topics: Topics, renewing limit: Int, _ turn: inout Turn
     ) {
         for name in Array(renewals.prefix(limit)) {
             renewals.remove(name)
             if let topic = topics[name], topic.isNumbered, topic.followerCount > 0 { begin(topic, &turn) }
         }
         for (name, report) in unsent.sorted(by: { $0.key < $1.key }) {
-            let issuer = Partition(origin: place.origin, generation: report.generation)
-            let message = NumberingMessage.order(name, issuer: issuer, loop: place.loop, report.order)
+            let issuer = Partition(origin: location.origin, generation: report.generation)
+            let message = NumberingMessage.order(name, issuer: issuer, loop: location.loop, report.order)
             for node in nodes { turn.emit(.peerMessage(.numbering(message), to: node, loop: 0)) }
         }
         (unsent, lastSent) = ([:], turn.now.monotonic)

@@ -26,14 +26,14 @@ extension Shard {
         case .local(let local): start = local
         case .bookmark(let bookmark) where bookmark.issuer.generation != definition.generation:
             return answerNumbered(TopicPage(), history.topic, definition.generation, connection, reference, &turn)
-        case .bookmark(let bookmark) where bookmark.issuer.origin == place.origin || bookmark.number == 0:
+        case .bookmark(let bookmark) where bookmark.issuer.origin == location.origin || bookmark.number == 0:
             start = .number(bookmark.number)
         case .bookmark(let bookmark):
             guard !numbering.lookups.isFull else { return turn.refuse(.rateLimited, connection, reference) }
             sessions[sessionIndex].deferReply()
             let lookup = BookmarkLookups.Lookup(
                 history: history, bookmark: bookmark, connection: connection, reference: reference)
-            return numbering.lookups.start(lookup, at: place, &turn)
+            return numbering.lookups.start(lookup, at: location, &turn)
         }
         let read = numberedRead(topics[topic], from: start, limit: history.limit, isBackward: history.isBackward)
         let purpose = ReadPurpose.numbered(connection, reference, history.topic, generation: definition.generation)
@@ -58,7 +58,7 @@ extension Shard {
         guard let topic = topics[name], topic.definition.generation == generation else {
             return turn.refuse(.topicUnknown(name), connection, reference)
         }
-        let issuer = Partition(origin: place.origin, generation: generation)
+        let issuer = Partition(origin: location.origin, generation: generation)
         let newest = Bookmark(issuer: issuer, number: topic.heads.messageCount)
         turn.answer(.numbered(NumberedPage(page, newest: newest)), connection, reference)
     }
@@ -77,7 +77,7 @@ extension Shard {
     // MARK: Bookmarks of other runs
 
     mutating func sendOrderReports(_ turn: inout Turn) {
-        numbering.reports.send(to: peers.reachable, from: place, topics, renewing: settings.topicsPerTurn, &turn)
+        numbering.reports.send(to: peers.reachable, from: location, topics, renewing: settings.topicsPerTurn, &turn)
     }
 
     mutating func receive(_ message: NumberingMessage, _ turn: inout Turn) {
@@ -86,7 +86,7 @@ extension Shard {
             numbering.peerOrders.append(order, of: topic, from: issuer, loop: loop, at: turn.now.monotonic)
         case .locate(let id, let topic, let bookmark): locate(bookmark, in: topic, for: id, &turn)
         case .located(let id, let cursor):
-            guard id.origin == place.origin else { return }
+            guard id.origin == location.origin else { return }
             continueRead(after: numbering.lookups.answered(id, cursor, peers: peers.reachable, &turn), &turn)
         }
     }
@@ -94,7 +94,7 @@ extension Shard {
     /// Converts a bookmark. This node's own are converted by its log, all others by the orders that peers reported.
     private mutating func locate(_ bookmark: Bookmark, in name: TopicName, for id: RequestID, _ turn: inout Turn) {
         let issuer = bookmark.issuer.origin
-        guard issuer.node == place.origin.node else {
+        guard issuer.node == location.origin.node else {
             return sendLocation(numbering.peerOrders.cursor(of: bookmark, in: name), to: id, &turn)
         }
         deliver(ledger.drainMailbox(), &turn)
@@ -102,9 +102,9 @@ extension Shard {
             return sendLocation(nil, to: id, &turn)
         }
         let start: NumberedRead.Start =
-            issuer == place.origin
+            issuer == location.origin
             ? .number(bookmark.number)
-            : .formerNumber(bookmark.number, issuer.epoch, current: place.origin, restart: place.restart)
+            : .formerNumber(bookmark.number, issuer.epoch, current: location.origin, restart: location.restart)
         let read = turn.newRead(for: .bookmark(id))
         turn.emit(.read(read, numberedRead(topic, from: start)))
     }

@@ -13,7 +13,7 @@ package struct Occupancy {
     package static let immediateCountLimit = 100
     package static let countDelay: Duration = .seconds(5)
 
-    private let place: ShardLocation
+    private let location: ShardLocation
     /// The number of counted subscriptions on this loop.
     private var ownCounts: [TopicName: Int] = [:]
     /// The number of counted subscriptions on all nodes. Topics without any are left out.
@@ -26,14 +26,14 @@ package struct Occupancy {
     private var watchers: [TopicName: ConnectionList] = [:]
     private var watched: [ConnectionID: [TopicName]] = [:]
 
-    package init(place: ShardLocation) { self.place = place }
+    package init(location: ShardLocation) { self.location = location }
 
     // MARK: This loop's connections
 
     /// Returns the reason why a subscription with these options cannot be added.
     package func refusal(of options: OccupancyOptions, in name: TopicName) -> Refusal? {
         // Keep room for system topics. Only authorized clients can subscribe to them.
-        let limit = Self.entriesPerNode / place.loops / (name.isSystem ? 1 : 2)
+        let limit = Self.entriesPerNode / location.loops / (name.isSystem ? 1 : 2)
         guard options.contains(.counted), ownCounts[name] == nil, ownCounts.count >= limit else { return nil }
         return .presenceLimit(limit)
     }
@@ -55,7 +55,7 @@ package struct Occupancy {
     private mutating func add(_ difference: Int, to name: TopicName, _ turn: inout Turn) {
         let count = ownCounts[name, default: 0] + difference
         ownCounts[name] = count > 0 ? count : nil
-        let key = PresenceKey(.subscribers, in: name, connection: String(place.loop))
+        let key = PresenceKey(.subscribers, in: name, connection: String(location.loop))
         let entry = PresenceEntry(subscribers: count, since: turn.now.wall)
         turn.emit(.announce([count > 0 ? .set(key, entry) : .remove(key)]))
     }
@@ -96,7 +96,7 @@ package struct Occupancy {
 
     package func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         guard event.isNewUser || event.departedUser != nil else { return }
-        notify(userObservers[event.key.place.topic], of: .presence(event), &turn)
+        notify(userObservers[event.key.scope.topic], of: .presence(event), &turn)
     }
 
     private func notify(_ connections: ConnectionList?, of notice: Notice, _ turn: inout Turn) {

@@ -124,7 +124,7 @@ package struct Presence {
     /// Tells the observers that a topic member joined, left or changed, on any node. In a large topic, schedules a
     /// member count instead.
     package mutating func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
-        let name = event.key.place.topic
+        let name = event.key.scope.topic
         guard let observers = observers[name] else { return }
         guard event.count <= settings.listedMembers else {
             if owedCounts.updateValue(event.count, forKey: name) == nil {

@@ -22,11 +22,11 @@ extension Shard {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         for event in events {
-            switch event.key.place.kind {
+            switch event.key.scope.kind {
             case .member:
                 presence.memberChanged(event, &turn)
                 occupancy.memberChanged(event, &turn)
-            case .subscribers: occupancy.countChanged(event.key.place.topic, to: event.count, &turn)
+            case .subscribers: occupancy.countChanged(event.key.scope.topic, to: event.count, &turn)
             case .typing: typingChanged(event, &turn)
             case .responder: requests.responderChanged(event, &sessions, &turn)
             case .sharingConsumer: sharingMemberChanged(event, &turn)
@@ -36,7 +36,7 @@ extension Shard {
     }
 
     private mutating func typingChanged(_ event: PresenceEvent, _ turn: inout Turn) {
-        let name = event.key.place.topic
+        let name = event.key.scope.topic
         guard let topic = topics.index(of: name) else { return }
         for connection in presence.typingObservers(of: name) {
             guard let sessionIndex = sessions.index(of: connection),

@@ -76,60 +76,60 @@ package struct FieldCatalog: Sendable {
         read(message, at: 0, depth: 0)
     }
 
-    private mutating func read(_ view: JSONView, at place: Int, depth: Int) {
+    private mutating func read(_ view: JSONView, at fieldIndex: Int, depth: Int) {
         switch view.kind {
         case .object where depth < Self.depthLimit:
             for (key, value) in view.members() where !key.isEmpty && !key.utf8.contains(0) {
-                if let member = member(key, of: place) { read(value, at: member, depth: depth + 1) }
+                if let member = member(key, of: fieldIndex) { read(value, at: member, depth: depth + 1) }
             }
         case .object:
-            nodes[place].isOpen = true
-            addField(place)
+            nodes[fieldIndex].isOpen = true
+            addField(fieldIndex)
         case .array:
-            addField(place)
-            guard depth < Self.depthLimit, let elements = elements(of: place) else { return }
+            addField(fieldIndex)
+            guard depth < Self.depthLimit, let elements = elements(of: fieldIndex) else { return }
             for value in view.elements() { read(value, at: elements, depth: depth + 1) }
         case .null:
-            nodes[place].isOpen = true
-            addField(place)
+            nodes[fieldIndex].isOpen = true
+            addField(fieldIndex)
         case .bool, .number, .string:
-            addField(place)
+            addField(fieldIndex)
             let type: ValueType = view.kind == .string ? .text : .number
-            nodes[place].type = nodes[place].type.map { $0 == type ? type : .mixed } ?? type
+            nodes[fieldIndex].type = nodes[fieldIndex].type.map { $0 == type ? type : .mixed } ?? type
         }
     }
 
-    private mutating func addField(_ place: Int) {
-        guard !nodes[place].isField else { return }
-        nodes[place].isField = true
-        if place > 0, !nodes[place].isInArray, fields.count < Self.fieldLimit {
-            fields.append(FieldPath(nodes[place].steps))
+    private mutating func addField(_ fieldIndex: Int) {
+        guard !nodes[fieldIndex].isField else { return }
+        nodes[fieldIndex].isField = true
+        if fieldIndex > 0, !nodes[fieldIndex].isInArray, fields.count < Self.fieldLimit {
+            fields.append(FieldPath(nodes[fieldIndex].steps))
         }
     }
 
-    private mutating func member(_ key: String, of place: Int) -> Int? {
-        if let known = nodes[place].members[key] { return known }
-        guard let member = add(.member(key), to: place, isInArray: nodes[place].isInArray) else { return nil }
-        nodes[place].members[key] = member
-        nodes[place].folded[key.foldedSQLName, default: []].append(member)
-        nodes[place].levelCounts.insert(key.utf8.reduce(1) { $1 == UInt8(ascii: ".") ? $0 + 1 : $0 })
+    private mutating func member(_ key: String, of fieldIndex: Int) -> Int? {
+        if let known = nodes[fieldIndex].members[key] { return known }
+        guard let member = add(.member(key), to: fieldIndex, isInArray: nodes[fieldIndex].isInArray) else { return nil }
+        nodes[fieldIndex].members[key] = member
+        nodes[fieldIndex].folded[key.foldedSQLName, default: []].append(member)
+        nodes[fieldIndex].levelCounts.insert(key.utf8.reduce(1) { $1 == UInt8(ascii: ".") ? $0 + 1 : $0 })
         return member
     }
 
-    private mutating func elements(of place: Int) -> Int? {
-        if let known = nodes[place].elements { return known }
-        nodes[place].elements = add(.element(0), to: place, isInArray: true)
-        return nodes[place].elements
+    private mutating func elements(of fieldIndex: Int) -> Int? {
+        if let known = nodes[fieldIndex].elements { return known }
+        nodes[fieldIndex].elements = add(.element(0), to: fieldIndex, isInArray: true)
+        return nodes[fieldIndex].elements
     }
 
-    private mutating func add(_ step: FieldPath.Step, to place: Int, isInArray: Bool) -> Int? {
-        var pathBytes = nodes[place].pathBytes
+    private mutating func add(_ step: FieldPath.Step, to fieldIndex: Int, isInArray: Bool) -> Int? {
+        var pathBytes = nodes[fieldIndex].pathBytes
         if case .member(let key) = step { pathBytes += key.utf8.count }
         guard nodes.count < Self.nodeLimit, pathBytes <= Self.pathLimit else {
             isComplete = false
             return nil
         }
-        nodes.append(Node(steps: nodes[place].steps + [step], isInArray: isInArray, pathBytes: pathBytes))
+        nodes.append(Node(steps: nodes[fieldIndex].steps + [step], isInArray: isInArray, pathBytes: pathBytes))
         return nodes.count - 1
     }
 
@@ -169,11 +169,11 @@ package struct FieldCatalog: Sendable {
     }
 
     private func match(
-        _ rest: ArraySlice<FieldPath.Step>, at place: Int, _ steps: [FieldPath.Step], _ fit: Candidate.Fit,
+        _ rest: ArraySlice<FieldPath.Step>, at fieldIndex: Int, _ steps: [FieldPath.Step], _ fit: Candidate.Fit,
         into candidates: inout [Candidate]
     ) {
         guard let first = rest.first else { return candidates.append(Candidate(steps: steps, fit: fit)) }
-        let node = nodes[place]
+        let node = nodes[fieldIndex]
         if node.letsAnyName {
             // Only the first `.open` candidate is used, so do not add another.
             if candidates.contains(where: { $0.fit == .open }) { return }
@@ -210,18 +210,18 @@ package struct FieldCatalog: Sendable {
 
     /// The type of the values at a path; `mixed` if it is not known.
     package func type(of path: FieldPath) -> ValueType {
-        var place = 0
+        var fieldIndex = 0
         for step in path.steps {
             var next: Int?
             switch step {
-            case .member(let key): next = nodes[place].members[key]
-            case .element: next = nodes[place].elements
+            case .member(let key): next = nodes[fieldIndex].members[key]
+            case .element: next = nodes[fieldIndex].elements
             case .likeMember: next = nil
             }
             guard let next else { return .mixed }
-            place = next
+            fieldIndex = next
         }
-        let node = nodes[place]
+        let node = nodes[fieldIndex]
         return node.members.isEmpty && node.elements == nil ? node.type ?? .mixed : .mixed
     }
 

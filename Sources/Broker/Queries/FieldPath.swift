@@ -23,15 +23,15 @@ package struct FieldPath: Hashable, Sendable {
         var steps: [Step] = []
         for level in name.split(separator: ".", omittingEmptySubsequences: false) {
             var rest = level
-            var places: [Int] = []
+            var indexes: [Int] = []
             while rest.last == "]", let open = rest.lastIndex(of: "["), open > rest.startIndex,
-                let place = Int(rest[rest.index(after: open)...].dropLast()), place >= 0
+                let index = Int(rest[rest.index(after: open)...].dropLast()), index >= 0
             {
-                places.append(place)
+                indexes.append(index)
                 rest = rest[..<open]
             }
             steps.append(.likeMember(String(rest)))
-            steps += places.reversed().map(Step.element)
+            steps += indexes.reversed().map(Step.element)
         }
         self.steps = steps
     }
@@ -41,7 +41,7 @@ package struct FieldPath: Hashable, Sendable {
         steps.reduce(into: "") { name, step in
             switch step {
             case .member(let key), .likeMember(let key): name += name.isEmpty ? key : "." + key
-            case .element(let place): name += "[\(place)]"
+            case .element(let index): name += "[\(index)]"
             }
         }
     }
@@ -59,15 +59,15 @@ package struct FieldPath: Hashable, Sendable {
                 } else {
                     found = view[key] ?? view.members().first { $0.key.isSameSQLName(as: key) }?.value
                 }
-            case .element(let place): found = Self.element(place, of: view)
+            case .element(let index): found = Self.element(index, of: view)
             }
         }
         return found
     }
 
-    private static func element(_ place: Int, of view: JSONView) -> JSONView? {
+    private static func element(_ index: Int, of view: JSONView) -> JSONView? {
         let elements = view.elements()
-        return elements.indices.contains(place) ? elements[place] : nil
+        return elements.indices.contains(index) ? elements[index] : nil
     }
 }
 

@@ -53,10 +53,10 @@ extension SQLParser {
     ) -> (qualifier: String?, path: String) {
         var count = 0
         var prefix = ""
-        for place in parts.indices.dropLast() {
-            prefix += (place == 0 ? "" : ".") + parts[place].uppercased()
+        for index in parts.indices.dropLast() {
+            prefix += (index == 0 ? "" : ".") + parts[index].uppercased()
             guard prefix.utf8.count <= longest else { break }
-            if known.contains(prefix) { count = place + 1 }
+            if known.contains(prefix) { count = index + 1 }
         }
         guard count > 0 else { return (nil, parts.joined(separator: ".")) }
         return (parts[..<count].joined(separator: "."), parts[count...].joined(separator: "."))
@@ -65,7 +65,7 @@ extension SQLParser {
     /// The tables that each `SELECT` can use: its own tables and those of the enclosing `SELECT`s.
     private func visibleTables(_ found: [SQLStatement.Table]) -> [[Int]] {
         var own: [Int: [Int]] = [:]
-        for (place, table) in found.enumerated() { own[table.scope, default: []].append(place) }
+        for (index, table) in found.enumerated() { own[table.scope, default: []].append(index) }
         var visible: [[Int]] = []
         for (number, scope) in scopes.enumerated() {
             // An enclosing `SELECT` always has a lower number.

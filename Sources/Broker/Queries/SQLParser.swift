@@ -195,7 +195,7 @@ struct SQLParser {
             if isField, try indexes(&parts, &range) { hasIndex = true }
         }
         let isCall = token()?.isSign("(") ?? false
-        place(parts, range, from: start, isCall: isCall, hasIndex: hasIndex)
+        addTable(parts, range, from: start, isCall: isCall, hasIndex: hasIndex)
     }
 
     /// Appends the indexes after a field to its name, as in `tags[1]`.
@@ -231,7 +231,7 @@ struct SQLParser {
     /// The metadata fields in `_meta`, with the names that Lenses uses.
     package static let metadata = ["offset", "partition", "timestamp", "__keysize", "__valuesize"]
 
-    private mutating func place(
+    private mutating func addTable(
         _ parts: [String], _ range: Range<Int>, from start: Int, isCall: Bool, hasIndex: Bool
     ) {
         let followsOperand = endsOperand
@@ -279,10 +279,10 @@ struct SQLParser {
     /// The aliases of sources that are not topics (subqueries and functions), in upper case.
     private(set) var otherAliases: Set<String> = []
 
-    private mutating func nameLast(_ alias: String, at place: Int) {
+    private mutating func nameLast(_ alias: String, at index: Int) {
         // Only `AS` can appear between a table and its alias.
         if let last = tables.last, last.table.alias == nil, last.table.scope == frame.scope,
-            tokens[last.end..<place].allSatisfy({ $0.keyword == "AS" })
+            tokens[last.end..<index].allSatisfy({ $0.keyword == "AS" })
         {
             tables[tables.count - 1].table = SQLStatement.Table(
                 name: last.table.name, alias: alias, scope: last.table.scope)

@@ -99,8 +99,8 @@ package struct SQLStatement: Sendable {
         var position = 0
         var edits = edits[...]
         if !addition.isEmpty {
-            let place = edits.firstIndex { $0.range.lowerBound >= columnsEnd } ?? edits.endIndex
-            edits = (edits[..<place] + [(columnsEnd..<columnsEnd, addition)] + edits[place...])[...]
+            let index = edits.firstIndex { $0.range.lowerBound >= columnsEnd } ?? edits.endIndex
+            edits = (edits[..<index] + [(columnsEnd..<columnsEnd, addition)] + edits[index...])[...]
         }
         for edit in edits {
             text += sql[position..<edit.range.lowerBound]

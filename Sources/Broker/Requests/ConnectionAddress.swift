@@ -38,9 +38,10 @@ package struct ConnectionAddress: Hashable, Sendable {
         self.session = session
     }
 
-    init(_ participant: Participant, at place: ShardLocation) {
+    init(_ participant: Participant, at location: ShardLocation) {
         self.init(
-            node: place.origin.node, loop: place.loop, connection: participant.connection, session: participant.session)
+            node: location.origin.node, loop: location.loop, connection: participant.connection,
+            session: participant.session)
     }
 
     /// Decodes an announcement; nil if the event does not contain an address.

@@ -13,7 +13,7 @@ package struct RequestRouter {
     private static let unreadReplyLimit = 10_000
 
     private let settings: ShardSettings
-    private let place: ShardLocation
+    private let location: ShardLocation
     /// The pending requests of this loop's clients.
     private var requests: [UInt64: PendingRequest] = [:]
     private var quota: RequestQuota
@@ -38,9 +38,9 @@ package struct RequestRouter {
         var isEmpty: Bool { registrations.isEmpty && asked.isEmpty && open.isEmpty }
     }
 
-    package init(settings: ShardSettings, place: ShardLocation) {
+    package init(settings: ShardSettings, location: ShardLocation) {
         self.settings = settings
-        self.place = place
+        self.location = location
         quota = RequestQuota(count: settings.requests, bytes: settings.requestBytes)
     }
 
@@ -76,8 +76,8 @@ package struct RequestRouter {
         guard responders[command.topic] == nil else { return assign(number, avoiding: peers, &sessions, &turn) }
         // A loop reads its sockets before its queue, where a new responder's announcement may be waiting. So the
         // request goes through that queue once before it can fail.
-        let id = RequestID(origin: place.origin, loop: place.loop, number: number)
-        turn.emit(.peerMessage(.unanswered(id, .absent, from: ""), to: place.origin.node, loop: place.loop))
+        let id = RequestID(origin: location.origin, loop: location.loop, number: number)
+        turn.emit(.peerMessage(.unanswered(id, .absent, from: ""), to: location.origin.node, loop: location.loop))
     }
 
     /// Sends a request to the best responder that has not declined it.
@@ -103,7 +103,7 @@ package struct RequestRouter {
         responders[request.topic]!.edit(address.session) { $0.requests.insert(number) }
         requests[number]!.responder = address
         let peerMessage = RoutedRequest(
-            id: RequestID(origin: place.origin, loop: place.loop, number: number), connection: address.connection,
+            id: RequestID(origin: location.origin, loop: location.loop, number: number), connection: address.connection,
             session: address.session, topic: request.topic, user: request.user,
             timeout: max(.milliseconds(1), request.deadline - turn.now.monotonic), payload: request.payload)
         turn.emit(.peerMessage(.request(peerMessage), to: address.node, loop: address.loop))
@@ -154,7 +154,7 @@ package struct RequestRouter {
         _ id: RequestID, _ reason: PeerMessage.Reason, from session: String, avoiding peers: Peers,
         _ sessions: inout Sessions, _ turn: inout Turn
     ) {
-        if id.origin == place.origin, requests[id.number]?.responder == nil {
+        if id.origin == location.origin, requests[id.number]?.responder == nil {
             return assign(id.number, avoiding: peers, &sessions, &turn)
         }
         guard let request = request(id, of: session) else { return }
@@ -191,12 +191,12 @@ package struct RequestRouter {
 
     /// Updates the responders of a topic after a responder joined, changed or left, on any node.
     package mutating func responderChanged(_ event: PresenceEvent, _ sessions: inout Sessions, _ turn: inout Turn) {
-        let (topic, session) = (event.key.place.topic, event.key.connection)
+        let (topic, session) = (event.key.scope.topic, event.key.connection)
         switch event.what {
         case .joined, .updated:
             guard let address = ConnectionAddress(event) else { return }
             let requests = responders[topic]?[session]?.requests ?? []
-            responders[topic, default: LoadBalancer(home: place.origin.node)].insert(
+            responders[topic, default: LoadBalancer(home: location.origin.node)].insert(
                 Responder(address: address, requests: requests))
         case .left:
             let orphaned = responders[topic]?.remove(session)?.requests ?? []
@@ -207,7 +207,7 @@ package struct RequestRouter {
 
     /// The request with this id, if the session is its current responder; otherwise nil.
     private func request(_ id: RequestID, of session: String) -> PendingRequest? {
-        guard id.origin == place.origin, let request = requests[id.number], request.responder?.session == session
+        guard id.origin == location.origin, let request = requests[id.number], request.responder?.session == session
         else { return nil }
         return request
     }
@@ -230,7 +230,7 @@ package struct RequestRouter {
 
     private func withdraw(_ number: UInt64, _ request: PendingRequest, _ turn: inout Turn) {
         guard let address = request.responder else { return }
-        let id = RequestID(origin: place.origin, loop: place.loop, number: number)
+        let id = RequestID(origin: location.origin, loop: location.loop, number: number)
         turn.emit(
             .peerMessage(
                 .withdrawn(id, from: address.connection, session: address.session), to: address.node,
@@ -297,7 +297,7 @@ package struct RequestRouter {
         guard clients[participant.connection]?.registrations[name] == nil else { return }
         clients[participant.connection, default: Client()].registrations[name] = false
         announcedCount += 1
-        let address = ConnectionAddress(participant, at: place)
+        let address = ConnectionAddress(participant, at: location)
         let entry = PresenceEntry(user: participant.user, since: turn.now.wall, state: address.announcement)
         turn.emit(.announce([.set(PresenceKey(.responder, in: name, connection: participant.session), entry)]))
     }
@@ -380,7 +380,7 @@ package struct RequestRouter {
         let failed = PeerMessage.failed(id, failure, from: session)
         // Also send `unanswered` to a peer, because older versions do not understand `failed`. Newer versions end the
         // request on `failed` and ignore the second message.
-        return id.origin.node == place.origin.node ? [failed] : [failed, .unanswered(id, .gone, from: session)]
+        return id.origin.node == location.origin.node ? [failed] : [failed, .unanswered(id, .gone, from: session)]
     }
 
     /// Handles a request that was cancelled by the requester's side. The responder can no longer answer it.

@@ -5,7 +5,7 @@ struct ArrivalList<Element: Hashable>: Sequence {
     private static var indexedFrom: Int { 16 }
 
     /// A removed element leaves a nil entry.
-    private var places: [Element?] = []
+    private var cells: [Element?] = []
     /// The position of each element; empty while the list is short.
     private var index: [Element: Int] = [:]
     /// All entries before this index are nil.
@@ -22,9 +22,9 @@ struct ArrivalList<Element: Hashable>: Sequence {
     @discardableResult
     mutating func append(_ element: Element) -> Bool {
         guard position(of: element) == nil else { return false }
-        places.append(element)
+        cells.append(element)
         count += 1
-        if !index.isEmpty { index[element] = places.count - 1 } else if places.count > Self.indexedFrom { compact() }
+        if !index.isEmpty { index[element] = cells.count - 1 } else if cells.count > Self.indexedFrom { compact() }
         return true
     }
 
@@ -33,31 +33,31 @@ struct ArrivalList<Element: Hashable>: Sequence {
     /// - Returns: whether the element was in the list.
     @discardableResult
     mutating func remove(_ element: Element) -> Bool {
-        guard let place = position(of: element) else { return false }
-        places[place] = nil
+        guard let cell = position(of: element) else { return false }
+        cells[cell] = nil
         index[element] = nil
         count -= 1
-        while start < places.count, places[start] == nil { start += 1 }
-        if places.count > 2 * count { compact() }
+        while start < cells.count, cells[start] == nil { start += 1 }
+        if cells.count > 2 * count { compact() }
         return true
     }
 
     func makeIterator() -> some IteratorProtocol<Element> {
-        places[start...].lazy.compactMap { $0 }.makeIterator()
+        cells[start...].lazy.compactMap { $0 }.makeIterator()
     }
 
     private func position(of element: Element) -> Int? {
-        index.isEmpty ? places.firstIndex(of: element) : index[element]
+        index.isEmpty ? cells.firstIndex(of: element) : index[element]
     }
 
     /// Removes the nil entries and rebuilds the index. This happens rarely enough that adding and removing stay cheap.
     private mutating func compact() {
-        places.removeAll { $0 == nil }
+        cells.removeAll { $0 == nil }
         start = 0
         index.removeAll()
-        guard places.count > Self.indexedFrom else { return }
-        index.reserveCapacity(places.count + places.count / 4)
-        for (place, element) in places.enumerated() { index[element!] = place }
+        guard cells.count > Self.indexedFrom else { return }
+        index.reserveCapacity(cells.count + cells.count / 4)
+        for (cell, element) in cells.enumerated() { index[element!] = cell }
     }
 }
 

@@ -117,17 +117,18 @@ extension Shard {
         if let refusal = access.monitoringRefusal(for: sessions[sessionIndex].principal) {
             return turn.refuse(refusal, connection, reference)
         }
-        guard let number = censuses.start(asking: [place.origin.node] + peers.reachable, connection, reference, &turn)
+        guard
+            let number = censuses.start(asking: [location.origin.node] + peers.reachable, connection, reference, &turn)
         else { return turn.refuse(.rateLimited, connection, reference) }
         sessions[sessionIndex].deferReply()
-        sendToAllLoops(.census(RequestID(origin: place.origin, loop: place.loop, number: number)), &turn)
+        sendToAllLoops(.census(RequestID(origin: location.origin, loop: location.loop, number: number)), &turn)
     }
 
     func answerCensus(_ id: RequestID, _ turn: inout Turn) {
         forwardToOtherLoops(.census(id), &turn)
         let (names, count) = sessions.users
-        let users = UserList(origin: place.origin, loop: place.loop, names: names, count: count)
-        var report = CensusReport(id: id, users: users, loops: place.loops)
+        let users = UserList(origin: location.origin, loop: location.loop, names: names, count: count)
+        var report = CensusReport(id: id, users: users, loops: location.loops)
         for (topic, count) in topics.followerCounts {
             report.subscribers[topic] = count
             guard report.subscribers.count == CensusReport.topicLimit else { continue }

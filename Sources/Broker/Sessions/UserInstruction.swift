@@ -59,14 +59,14 @@ extension Shard {
     /// Sends a message to the first event loop of every reachable node, including this one. The receiver must call
     /// ``forwardToOtherLoops(_:_:)``, because only it knows how many loops its node has.
     func sendToAllLoops(_ message: PeerMessage, _ turn: inout Turn) {
-        for node in [place.origin.node] + peers.reachable { turn.emit(.peerMessage(message, to: node, loop: 0)) }
+        for node in [location.origin.node] + peers.reachable { turn.emit(.peerMessage(message, to: node, loop: 0)) }
     }
 
     /// On the first event loop, passes a message on to the node's other loops.
     func forwardToOtherLoops(_ message: PeerMessage, _ turn: inout Turn) {
-        guard place.loop == 0 else { return }
-        for loop in (0..<place.loops).dropFirst() {
-            turn.emit(.peerMessage(message, to: place.origin.node, loop: loop))
+        guard location.loop == 0 else { return }
+        for loop in (0..<location.loops).dropFirst() {
+            turn.emit(.peerMessage(message, to: location.origin.node, loop: loop))
         }
     }
 }

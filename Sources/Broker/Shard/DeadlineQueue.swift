@@ -14,7 +14,7 @@ struct DeadlineQueue<Element: Hashable> {
     /// A binary heap, ordered by time and then by number.
     private var heap: [Entry] = []
     /// The index of each element in `heap`.
-    private var places: [Element: Int] = [:]
+    private var heapIndexes: [Element: Int] = [:]
     private var lastNumber: UInt64 = 0
 
     /// The earliest deadline; the distant future if there is none.
@@ -31,7 +31,7 @@ struct DeadlineQueue<Element: Hashable> {
     }
 
     mutating func cancel(_ element: Element) {
-        if let place = places.removeValue(forKey: element) { remove(at: place) }
+        if let heapIndex = heapIndexes.removeValue(forKey: element) { remove(at: heapIndex) }
     }
 
     /// Removes and returns all elements that are due, earliest first.
@@ -41,7 +41,7 @@ struct DeadlineQueue<Element: Hashable> {
     mutating func takeDue(at now: MonotonicTime) -> [Element] {
         var due: [Element] = []
         while let first = heap.first, first.time <= now {
-            places[first.element] = nil
+            heapIndexes[first.element] = nil
             remove(at: 0)
             due.append(first.element)
         }
@@ -49,41 +49,41 @@ struct DeadlineQueue<Element: Hashable> {
     }
 
     /// Removes an entry and moves the last entry of the heap into the free position.
-    private mutating func remove(at place: Int) {
+    private mutating func remove(at heapIndex: Int) {
         let last = heap.removeLast()
-        guard place < heap.count else { return }
-        if place > 0, Self.precedes(last, heap[(place - 1) / 2]) {
-            moveUp(last, from: place)
+        guard heapIndex < heap.count else { return }
+        if heapIndex > 0, Self.precedes(last, heap[(heapIndex - 1) / 2]) {
+            moveUp(last, from: heapIndex)
         } else {
-            moveDown(last, from: place)
+            moveDown(last, from: heapIndex)
         }
     }
 
     private mutating func moveUp(_ entry: Entry, from start: Int) {
-        var place = start
-        while place > 0, Self.precedes(entry, heap[(place - 1) / 2]) {
-            put(heap[(place - 1) / 2], at: place)
-            place = (place - 1) / 2
+        var heapIndex = start
+        while heapIndex > 0, Self.precedes(entry, heap[(heapIndex - 1) / 2]) {
+            put(heap[(heapIndex - 1) / 2], at: heapIndex)
+            heapIndex = (heapIndex - 1) / 2
         }
-        put(entry, at: place)
+        put(entry, at: heapIndex)
     }
 
     private mutating func moveDown(_ entry: Entry, from start: Int) {
-        var place = start
+        var heapIndex = start
         while true {
-            let left = 2 * place + 1
+            let left = 2 * heapIndex + 1
             guard left < heap.count else { break }
             let least = left + 1 < heap.count && Self.precedes(heap[left + 1], heap[left]) ? left + 1 : left
             guard Self.precedes(heap[least], entry) else { break }
-            put(heap[least], at: place)
-            place = least
+            put(heap[least], at: heapIndex)
+            heapIndex = least
         }
-        put(entry, at: place)
+        put(entry, at: heapIndex)
     }
 
-    private mutating func put(_ entry: Entry, at place: Int) {
-        heap[place] = entry
-        places[entry.element] = place
+    private mutating func put(_ entry: Entry, at heapIndex: Int) {
+        heap[heapIndex] = entry
+        heapIndexes[entry.element] = heapIndex
     }
 
     private static func precedes(_ left: Entry, _ right: Entry) -> Bool {

@@ -9,7 +9,7 @@ struct Expiries {
 
     /// The items that expire at each rounded time. An empty set remains until that time, because its deadline is still
     /// scheduled.
-    private var places: [MonotonicTime: Set<Item>] = [:]
+    private var buckets: [MonotonicTime: Set<Item>] = [:]
 
     /// Something that can time out.
     enum Item: Hashable {
@@ -26,16 +26,16 @@ struct Expiries {
     /// Adds a timeout. Returns the time for which the caller must schedule a deadline; nil if it is scheduled already.
     mutating func insert(_ item: Item, at time: MonotonicTime) -> MonotonicTime? {
         let time = Self.rounded(time)
-        guard places[time]?.insert(item) == nil else { return nil }
-        places[time] = [item]
+        guard buckets[time]?.insert(item) == nil else { return nil }
+        buckets[time] = [item]
         return time
     }
 
-    mutating func remove(_ item: Item, at time: MonotonicTime) { places[Self.rounded(time)]?.remove(item) }
+    mutating func remove(_ item: Item, at time: MonotonicTime) { buckets[Self.rounded(time)]?.remove(item) }
 
     /// Removes and returns the items that expire at `time`, ordered by number. `time` must come from ``insert(_:at:)``.
     mutating func removeExpired(at time: MonotonicTime) -> [Item] {
-        (places.removeValue(forKey: time) ?? []).sorted { $0.order < $1.order }
+        (buckets.removeValue(forKey: time) ?? []).sorted { $0.order < $1.order }
     }
 
     private static func rounded(_ time: MonotonicTime) -> MonotonicTime {

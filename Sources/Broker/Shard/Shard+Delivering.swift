@@ -58,7 +58,7 @@ extension Shard {
         if item.isLost { return }
         let deliveredBefore = counters[.delivered]
         defer {
-            let isOwn = item.record.origin == place.origin
+            let isOwn = item.record.origin == location.origin
             counters.latencies.noteDelivery(of: item.record, isOwn: isOwn, to: counters[.delivered] - deliveredBefore)
         }
         if let list = topics[topic].list {

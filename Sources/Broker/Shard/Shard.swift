@@ -14,7 +14,7 @@ import Model
 /// getter, the compiler copies the whole shard, which takes about 5,000 instructions.
 package struct Shard {
     let settings: ShardSettings
-    let place: ShardLocation
+    let location: ShardLocation
     /// Sequences what this loop's clients publish, and holds the loop's mailbox.
     let ledger: any Ledger
     private(set) var access: AccessPolicy
@@ -116,14 +116,14 @@ package struct Shard {
     }
 
     /// - Parameters:
-    ///   - place: the node and the event loop of the shard. The default suits a standalone shard.
+    ///   - location: the node and the event loop of the shard. The default suits a standalone shard.
     ///   - topics: the topics that exist at the start.
     ///   - heads: the last offsets of each topic at or before `deliveredThrough`.
     ///   - deliveredThrough: the local sequence number after which the loop's mailbox starts. All records up to this
     ///     number are on disk.
     package init(
         settings: ShardSettings = ShardSettings(), access: AccessPolicy, ledger: any Ledger,
-        place: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
+        location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [], heads: [TopicName: Cursor] = [:],
         deliveredThrough: UInt64 = 0
     ) {
         precondition(settings.catchUpsPerConnection > 0, "a connection must be able to catch up")
@@ -131,16 +131,17 @@ package struct Shard {
         self.settings = settings
         self.access = access
         self.ledger = ledger
-        self.place = place
+        self.location = location
         self.topics = Topics(deliveredThrough: deliveredThrough)
         presence = Presence(settings: settings)
-        occupancy = Occupancy(place: place)
-        requests = RequestRouter(settings: settings, place: place)
-        groups = QueueGroups(settings: settings, place: place)
-        memberships = GroupMemberships(settings: settings, place: place)
-        directory = place.loop == ConsumerDirectory.loop ? ConsumerDirectory(settings: settings, ledger: ledger) : nil
+        occupancy = Occupancy(location: location)
+        requests = RequestRouter(settings: settings, location: location)
+        groups = QueueGroups(settings: settings, location: location)
+        memberships = GroupMemberships(settings: settings, location: location)
+        directory =
+            location.loop == ConsumerDirectory.loop ? ConsumerDirectory(settings: settings, ledger: ledger) : nil
         topicWork = TopicWork(topicsPerTurn: settings.topicsPerTurn)
-        agenda = Agenda(after: Self.firstNumber(at: place))
+        agenda = Agenda(after: Self.firstNumber(at: location))
         acknowledgements = PendingAcknowledgements(
             storedThrough: deliveredThrough, limit: settings.acknowledgementLimit)
         interests = Interests(limit: settings.interestLimit)
@@ -180,9 +181,9 @@ package struct Shard {
     ///
     /// A client that has reconnected to another node may still send a number from its old connection. That number must
     /// not match a request or message on the new node.
-    private static func firstNumber(at place: ShardLocation) -> UInt64 {
-        let origin = place.origin
-        var chance = RandomSource(seed: origin.node.rawValue ^ origin.epoch.rawValue << 16 ^ UInt64(place.loop))
+    private static func firstNumber(at location: ShardLocation) -> UInt64 {
+        let origin = location.origin
+        var chance = RandomSource(seed: origin.node.rawValue ^ origin.epoch.rawValue << 16 ^ UInt64(location.loop))
         return chance.next() >> 16
     }
 

@@ -117,9 +117,9 @@ struct SelectorStore {
     /// Registers a use of a selector. Returns the stored copy.
     mutating func retain(_ selector: Selector) -> Selector {
         guard selector.size > 0 else { return selector }
-        if let place = uses.index(forKey: selector) {
-            uses.values[place] += 1
-            return uses.keys[place]
+        if let index = uses.index(forKey: selector) {
+            uses.values[index] += 1
+            return uses.keys[index]
         }
         uses[selector] = 1
         size += selector.size

@@ -189,17 +189,17 @@ extension Shard {
         guard !filters.isEmpty, readRefusal(sessionIndex, topic) == nil else { return }
         let heads = topics[topic].heads
         let isHeld = gather(topic, name, sessionIndex)
-        var place: Cursor?
+        var startCursor: Cursor?
         for filter in filters {
             guard
                 let pendingCursors = sessions[sessionIndex].subscriptions[filter]?.pendingCursors.removeValue(
                     forKey: name)
             else { continue }
             sessions[sessionIndex].pendingCursorEntries -= 1 + pendingCursors.entryCount
-            place = pendingCursors
+            startCursor = pendingCursors
         }
-        if isNew, place != nil || !heads.offsets.isEmpty {
-            var start = place ?? Cursor()
+        if isNew, startCursor != nil || !heads.offsets.isEmpty {
+            var start = startCursor ?? Cursor()
             // Clamp the cursor to this node's heads, as the log does for an existing table. Rows that this node has yet
             // to receive are then delivered, not skipped.
             if topics[topic].definition.kind == .table { start.limit(to: heads) }
@@ -218,9 +218,9 @@ extension Shard {
 extension TopicPage {
     /// The cursor just before any gaps at the start position. The client advances past each gap as it is reported.
     var cursorBeforeGaps: Cursor {
-        var place = cursor
-        for gap in gaps { place.rewind(gap.partition, before: gap.from) }
-        return place
+        var startCursor = cursor
+        for gap in gaps { startCursor.rewind(gap.partition, before: gap.from) }
+        return startCursor
     }
 
     /// How many messages are missing in the gaps.

@@ -10,29 +10,29 @@ extension Shard {
     /// The covered entries are removed only if the client understands summaries. A client shows this by resuming with a
     /// cursor that has a summary and none of the covered entries. Other clients still need those entries, because they
     /// compare cursors entry by entry.
-    func summary(of place: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
-        var place = place
+    func summary(of startCursor: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
+        var startCursor = startCursor
         let state = topics[topic]
         // Memory topics get no summary, because different nodes may have received different messages.
         if state.definition.durability == .disk, topics.deliveredThrough >= peers.ended.through {
-            complete(&place, state)
+            complete(&startCursor, state)
         }
         guard case .cursor(let since) = task.start(of: state.name), !since.completePartitions.isEmpty,
             !since.isRedundant
-        else { return place }
-        return place.reduced
+        else { return startCursor }
+        return startCursor.reduced
     }
 
-    private func complete(_ place: inout Cursor, _ state: TopicState) {
+    private func complete(_ startCursor: inout Cursor, _ state: TopicState) {
         var isWhole: [NodeID: Bool] = [:]
         for (partition, offset) in state.heads.offsets where partition.generation == state.definition.generation {
             let node = partition.origin.node
             guard let last = peers.ended.complete[node], partition.origin.epoch <= last else { continue }
-            isWhole[node] = isWhole[node] ?? true && place[partition] >= offset
+            isWhole[node] = isWhole[node] ?? true && startCursor[partition] >= offset
         }
         for (node, isWhole) in isWhole where isWhole {
             let last = Origin(node: node, epoch: peers.ended.complete[node]!)
-            place.complete(through: Partition(origin: last, generation: state.definition.generation))
+            startCursor.complete(through: Partition(origin: last, generation: state.definition.generation))
         }
     }
 

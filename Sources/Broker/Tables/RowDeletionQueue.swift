@@ -41,16 +41,16 @@ struct RowDeletionQueue {
 
     /// The deletions whose rows can be read now, as queue index and row key. A deletion must wait while an earlier
     /// publish in the queue has the same key.
-    var readable: [(place: Int, key: String)] {
+    var readable: [(index: Int, key: String)] {
         var keys: Set<String> = []
-        return items.prefix(Self.readLimit).enumerated().compactMap { place, item in
+        return items.prefix(Self.readLimit).enumerated().compactMap { index, item in
             guard let key = item.draft.key, keys.insert(key).inserted, item.state == .unread else { return nil }
-            return (place, key)
+            return (index, key)
         }
     }
 
     /// Records that a read has started for the row of the publish at this queue index.
-    mutating func isRead(at place: Int, by id: ReadID) { items[place].state = .reading(id) }
+    mutating func isRead(at index: Int, by id: ReadID) { items[index].state = .reading(id) }
 
     /// Stores the result of a read; nil if the row does not exist.
     mutating func found(_ row: FormerRow?, by id: ReadID) {

@@ -4,9 +4,9 @@ extension Shard {
     /// Reads the rows of a table that publishes are about to delete.
     mutating func readForRemovals(of name: TopicName, _ turn: inout Turn) {
         let generation = topics[name]?.definition.generation ?? 0
-        for (place, key) in removals[name]?.readable ?? [] {
+        for (index, key) in removals[name]?.readable ?? [] {
             let id = turn.newRead(for: .removal(name))
-            removals[name]!.isRead(at: place, by: id)
+            removals[name]!.isRead(at: index, by: id)
             turn.emit(
                 .read(
                     id,

@@ -22,9 +22,9 @@ struct TopicNames {
     mutating func remove(_ name: TopicName) {
         let piece = Self.position(in: pieces) { $0.last! < name }
         guard piece < pieces.count else { return }
-        let place = Self.position(in: pieces[piece]) { $0 < name }
-        guard pieces[piece][place] == name else { return }
-        pieces[piece].remove(at: place)
+        let index = Self.position(in: pieces[piece]) { $0 < name }
+        guard pieces[piece][index] == name else { return }
+        pieces[piece].remove(at: index)
         if pieces[piece].isEmpty { pieces.remove(at: piece) }
     }
 
@@ -32,12 +32,12 @@ struct TopicNames {
     func forEach(from first: String = "", _ body: (TopicName) -> Bool) {
         var piece = Self.position(in: pieces) { $0.last!.text < first }
         guard piece < pieces.count else { return }
-        var place = Self.position(in: pieces[piece]) { $0.text < first }
+        var index = Self.position(in: pieces[piece]) { $0.text < first }
         while piece < pieces.count {
-            for name in pieces[piece][place...] {
+            for name in pieces[piece][index...] {
                 guard body(name) else { return }
             }
-            (piece, place) = (piece + 1, 0)
+            (piece, index) = (piece + 1, 0)
         }
     }
 

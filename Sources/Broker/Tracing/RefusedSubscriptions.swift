@@ -21,9 +21,9 @@ struct RefusedSubscriptions {
     private var counts: [ConnectionID: Int] = [:]
 
     mutating func append(_ entry: RefusedSubscription) {
-        if let connection = entry.client.place?.connection { counts[connection, default: 0] += 1 }
+        if let connection = entry.client.location?.connection { counts[connection, default: 0] += 1 }
         guard entries.count == Self.limit else { return entries.append(entry) }
-        if let connection = entries[oldest].client.place?.connection {
+        if let connection = entries[oldest].client.location?.connection {
             counts[connection]! -= 1
             if counts[connection] == 0 { counts[connection] = nil }
         }
@@ -34,7 +34,7 @@ struct RefusedSubscriptions {
     /// The latest refusals of a connection, newest first.
     func newest(_ count: Int, of connection: ConnectionID) -> [RefusedSubscription] {
         guard counts[connection] != nil else { return [] }
-        return newest(count) { $0.client.place?.connection == connection }
+        return newest(count) { $0.client.location?.connection == connection }
     }
 
     /// The latest refusals, newest first.

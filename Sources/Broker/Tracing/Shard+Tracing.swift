@@ -63,7 +63,7 @@ extension Shard {
         _ turn: inout Turn
     ) {
         let order = TraceOrder(
-            id: TraceID(origin: place.origin, loop: place.loop, number: number), subject: trace.command.subject,
+            id: TraceID(origin: location.origin, loop: location.loop, number: number), subject: trace.command.subject,
             explains: explains, follows: follows, isForNode: true)
         turn.emit(.peerMessage(.trace(order), to: node, loop: 0))
     }
@@ -88,7 +88,7 @@ extension Shard {
         _ number: UInt64, _ result: Result<StatusReport, Refusal>, _ turn: inout Turn
     ) {
         guard var trace = tracing.traces[number] else { return }
-        let own = place.origin.node
+        let own = location.origin.node
         var reached = [own]
         if case .success(let report) = result {
             trace.members[own] = (report.cluster.node, nil, 0)
@@ -162,7 +162,7 @@ extension Shard {
 
     /// Handles a report about a trace from an event loop of any node.
     mutating func traced(_ report: TraceReport, _ turn: inout Turn) {
-        guard report.id.origin == place.origin, var trace = tracing.traces[report.id.number],
+        guard report.id.origin == location.origin, var trace = tracing.traces[report.id.number],
             let sessionIndex = sessions.index(of: trace.connection)
         else { return }
         for event in report.events {
@@ -238,7 +238,7 @@ extension Shard {
         guard var trace = tracing.traces[number], !trace.isReady, !trace.answers.isEmpty,
             trace.isAnswered || turn.now.monotonic >= trace.answersDue
         else { return }
-        let own = trace.members[place.origin.node]?.name ?? place.origin.node.description
+        let own = trace.members[location.origin.node]?.name ?? location.origin.node.description
         for (node, answer) in trace.answers.sorted(by: { $0.key < $1.key })
         where answer.loops == 0 || answer.answered.count < answer.loops {
             var event = TraceEvent(.node, at: turn.now.wall, node: trace.members[node]?.name ?? node.description)
@@ -303,7 +303,7 @@ extension Shard {
 
     private mutating func tell(_ number: UInt64, isDue: Bool = false, _ turn: inout Turn) {
         guard let trace = tracing.traces[number] else { return }
-        let own = trace.members[place.origin.node]?.name ?? place.origin.node.description
+        let own = trace.members[location.origin.node]?.name ?? location.origin.node.description
         guard let reply = tracing.traces[number]!.next(isDue: isDue, at: turn.now.wall, node: own) else { return }
         turn.emit(.reply(trace.connection, trace.reference, reply))
         if reply.isLast { endTrace(number, &turn) }

@@ -13,8 +13,8 @@ extension Shard {
         if order.isForNode {
             var own = order
             own.isForNode = false
-            for loop in 0..<place.loops where loop != place.loop {
-                turn.emit(.peerMessage(.trace(own), to: place.origin.node, loop: loop))
+            for loop in 0..<location.loops where loop != location.loop {
+                turn.emit(.peerMessage(.trace(own), to: location.origin.node, loop: loop))
             }
         }
         tracing.apply(order, at: turn.now)
@@ -43,12 +43,12 @@ extension Shard {
             events = describe(user, at: now)
         }
         events += refusedSubscriptions(for: subject)
-        if place.loop == 0 { events += formerUsers(for: subject, at: now) }
+        if location.loop == 0 { events += formerUsers(for: subject, at: now) }
         var known: [TraceEvent] = []
         for event in events {
             let check = ReceiptChecks.Check(trace: order.id, event: event, begin: now.monotonic, isAwaited: true)
             guard event.kind == .subscriber, event.outcome.map(Self.dependsOnReading) == true,
-                let connection = event.client?.place?.connection, tracing.receipts.append(check, of: connection)
+                let connection = event.client?.location?.connection, tracing.receipts.append(check, of: connection)
             else {
                 known.append(event)
                 continue
@@ -66,7 +66,8 @@ extension Shard {
 
     private func send(_ events: [TraceEvent], for trace: TraceID, isComplete: Bool, _ turn: inout Turn) {
         let report = TraceReport(
-            id: trace, events: events, node: place.origin.node, loop: place.loop, loops: isComplete ? place.loops : 0)
+            id: trace, events: events, node: location.origin.node, loop: location.loop,
+            loops: isComplete ? location.loops : 0)
         turn.emit(.peerMessage(.traced(report), to: trace.origin.node, loop: trace.loop))
     }
 
@@ -162,8 +163,8 @@ extension Shard {
         let outdated = tracing.users.takeOutdated(peers.runs, version: sessions.usersVersion)
         guard !outdated.isEmpty else { return }
         let (names, count) = sessions.users
-        let list = UserList(origin: place.origin, loop: place.loop, names: names, count: count)
-        for run in outdated where run.node != place.origin.node {
+        let list = UserList(origin: location.origin, loop: location.loop, names: names, count: count)
+        for run in outdated where run.node != location.origin.node {
             turn.emit(.peerMessage(.users(list), to: run.node, loop: 0))
         }
     }
@@ -351,7 +352,7 @@ extension Shard {
         report(events, index, &turn)
         let before = tracing.receipts.count
         for event in events where event.kind == .delivery && event.outcome.map(Self.dependsOnReading) == true {
-            guard let connection = event.client?.place?.connection else { continue }
+            guard let connection = event.client?.location?.connection else { continue }
             let check = ReceiptChecks.Check(trace: tracing.watches[index].id, event: event, begin: turn.now.monotonic)
             _ = tracing.receipts.append(check, of: connection)
         }
@@ -410,7 +411,7 @@ extension Shard {
         for index in tracing.watches.indices {
             let subject = tracing.watches[index].subject
             guard subject.includes(message.topic) else { continue }
-            let tellsOrigin = subject.tellsOrigin(of: message.publisher) && place.loop == 0
+            let tellsOrigin = subject.tellsOrigin(of: message.publisher) && location.loop == 0
             let isForAll = subject.tellsEverybody(of: message.publisher)
             let storage =
                 isForAll
@@ -434,7 +435,7 @@ extension Shard {
                 events.insert(event(.arrived, at: turn.now.wall, message.topic, publisher), at: 0)
             }
             guard !events.isEmpty, tracing.admitsMessage(index, at: turn.now.monotonic) else { continue }
-            for place in events.indices { events[place].message = item.record.stamp }
+            for location in events.indices { events[location].message = item.record.stamp }
             reportDeliveries(events, index, &turn)
         }
     }
@@ -528,7 +529,8 @@ extension Shard {
     private mutating func report(_ events: [TraceEvent], _ index: Int, _ turn: inout Turn) {
         let id = tracing.watches[index].id
         let report = TraceReport(
-            id: id, events: events, leftOut: tracing.takeLeftOut(index), node: place.origin.node, loop: place.loop)
+            id: id, events: events, leftOut: tracing.takeLeftOut(index), node: location.origin.node, loop: location.loop
+        )
         turn.emit(.peerMessage(.traced(report), to: id.origin.node, loop: id.loop))
     }
 
@@ -536,7 +538,7 @@ extension Shard {
         _ kind: TraceEvent.Kind, at time: WallTime, _ topic: TopicName?, _ client: TraceEvent.Client? = nil,
         _ outcome: TraceEvent.Outcome? = nil, _ reason: String = ""
     ) -> TraceEvent {
-        var event = TraceEvent(kind, at: time, node: place.origin.node.description, topic: topic)
+        var event = TraceEvent(kind, at: time, node: location.origin.node.description, topic: topic)
         (event.client, event.outcome, event.reason) = (client, outcome, reason)
         return event
     }
@@ -544,9 +546,9 @@ extension Shard {
     /// Describes a session for operators. A branch is shown with the connection of its main session.
     private func client(_ sessionIndex: SessionIndex) -> TraceEvent.Client {
         let session = sessions[sessionIndex]
-        let place = TraceEvent.Client.Place(
-            loop: place.loop, connection: session.root ?? session.connection, dialect: session.dialect)
-        return TraceEvent.Client(user: session.principal.user, session: session.name, place: place)
+        let location = TraceEvent.Client.Location(
+            loop: location.loop, connection: session.root ?? session.connection, dialect: session.dialect)
+        return TraceEvent.Client(user: session.principal.user, session: session.name, location: location)
     }
 }
 

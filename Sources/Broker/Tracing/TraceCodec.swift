@@ -65,14 +65,14 @@ extension ByteWriter {
             u64(message.time.rawValue)
             origin(message.origin)
         }
-        u8(event.client == nil ? 0 : event.client?.place == nil ? 1 : 2)
+        u8(event.client == nil ? 0 : event.client?.location == nil ? 1 : 2)
         if let client = event.client {
             string(client.user)
             string(client.session)
-            if let place = client.place {
-                varint(UInt64(place.loop))
-                connection(place.connection)
-                string(place.dialect)
+            if let location = client.location {
+                varint(UInt64(location.loop))
+                connection(location.connection)
+                string(location.dialect)
             }
         }
         optional(event.outcome?.rawValue)
@@ -141,7 +141,7 @@ extension ByteReader {
         if client > 0 {
             event.client = TraceEvent.Client(user: try string(), session: try string())
             if client > 1 {
-                event.client?.place = TraceEvent.Client.Place(
+                event.client?.location = TraceEvent.Client.Location(
                     loop: try count(upTo: ConnectionAddress.loopLimit), connection: try connection(),
                     dialect: try string())
             }

@@ -68,10 +68,10 @@ package struct TraceEvent: Equatable, Sendable {
         /// The session's id. It is the `source` of the messages that the session publishes.
         package var session: String
         /// The client's connection; nil if only the publisher's name is known from the message.
-        package var place: Place?
+        package var location: Location?
 
         /// The connection on its node, and the protocol that it uses.
-        package struct Place: Hashable, Sendable {
+        package struct Location: Hashable, Sendable {
             package let loop: Int
             package let connection: ConnectionID
             package let dialect: String
@@ -81,8 +81,8 @@ package struct TraceEvent: Equatable, Sendable {
             }
         }
 
-        package init(user: String, session: String, place: Place? = nil) {
-            (self.user, self.session, self.place) = (user, session, place)
+        package init(user: String, session: String, location: Location? = nil) {
+            (self.user, self.session, self.location) = (user, session, location)
         }
     }
 

@@ -32,11 +32,11 @@ struct Tracing {
 
     /// Applies a trace order. It replaces earlier orders for the same trace.
     mutating func apply(_ order: TraceOrder, at now: Now) {
-        let place = watches.firstIndex { $0.id == order.id }
-        if let place, order.follows {
-            watches[place].end = now.monotonic + Self.orderLimit
-        } else if let place {
-            watches.remove(at: place)
+        let index = watches.firstIndex { $0.id == order.id }
+        if let index, order.follows {
+            watches[index].end = now.monotonic + Self.orderLimit
+        } else if let index {
+            watches.remove(at: index)
         } else if order.follows, watches.count < Self.watchLimit {
             watches.append(Watch(order, at: now))
         }
@@ -108,7 +108,7 @@ struct Trace {
     /// The nodes whose former users were reported.
     var describedNodes: Set<NodeID> = []
     /// The subscribers that were reported, by node and connection.
-    private var clients: [NodeID: [TraceEvent.Client.Place: TraceEvent.Client]] = [:]
+    private var clients: [NodeID: [TraceEvent.Client.Location: TraceEvent.Client]] = [:]
     /// The newest messages, and the nodes that they have reached.
     private(set) var messages: [Journey] = []
     private var waiting: [TraceEvent] = []
@@ -136,8 +136,8 @@ struct Trace {
 
     /// Records that a message has reached a node. Returns whether this is the first node that it has reached.
     mutating func note(_ message: Stamp, _ topic: TopicName, at node: NodeID, _ now: MonotonicTime) -> Bool {
-        if let place = messages.lastIndex(where: { $0.message == message }) {
-            messages[place].reached.insert(node)
+        if let index = messages.lastIndex(where: { $0.message == message }) {
+            messages[index].reached.insert(node)
             return false
         }
         if messages.count == Self.messageLimit, messages[0].isDone { messages.removeFirst() }
@@ -148,20 +148,20 @@ struct Trace {
 
     /// Prevents the message from being reported as missing at this node later.
     mutating func excuse(_ node: NodeID, from message: Stamp) {
-        guard let place = messages.lastIndex(where: { $0.message == message }) else { return }
-        messages[place].reached.insert(node)
+        guard let index = messages.lastIndex(where: { $0.message == message }) else { return }
+        messages[index].reached.insert(node)
     }
 
     /// Remembers a subscriber of a node.
     mutating func note(_ client: TraceEvent.Client, at node: NodeID) {
-        guard let place = client.place,
-            clients[node]?[place] != nil || clients[node, default: [:]].count < Self.clientLimit
+        guard let location = client.location,
+            clients[node]?[location] != nil || clients[node, default: [:]].count < Self.clientLimit
         else { return }
-        clients[node, default: [:]][place] = client
+        clients[node, default: [:]][location] = client
     }
 
     mutating func forget(_ client: TraceEvent.Client, at node: NodeID) {
-        if let place = client.place { clients[node]?[place] = nil }
+        if let location = client.location { clients[node]?[location] = nil }
     }
 
     /// Removes and returns the subscribers of a node that cannot be reached any more, sorted.
@@ -175,10 +175,10 @@ struct Trace {
     /// Returns messages that should have reached all nodes by now. Each message is returned only once.
     mutating func takeDue(at now: MonotonicTime) -> [Journey] {
         var due: [Journey] = []
-        for place in messages.indices where !messages[place].isDone && now - messages[place].begin >= Self.arrivalLimit
+        for index in messages.indices where !messages[index].isDone && now - messages[index].begin >= Self.arrivalLimit
         {
-            messages[place].isDone = true
-            due.append(messages[place])
+            messages[index].isDone = true
+            due.append(messages[index])
         }
         return due
     }

@@ -12,9 +12,9 @@ package struct HighWatermark: Equatable, Sendable {
         self.offset = offset
     }
 
-    init(_ place: MemoryPartition, _ offset: UInt64) {
-        self.init(topic: place.topic, partition: place.partition, offset: offset)
+    init(_ memoryPartition: MemoryPartition, _ offset: UInt64) {
+        self.init(topic: memoryPartition.topic, partition: memoryPartition.partition, offset: offset)
     }
 
-    var place: MemoryPartition { MemoryPartition(topic: topic, partition: partition) }
+    var memoryPartition: MemoryPartition { MemoryPartition(topic: topic, partition: partition) }
 }

@@ -22,53 +22,60 @@ package struct MemoryGaps {
     /// - Parameter run: the node's current origin. Partitions of other origins are ignored.
     /// - Returns: whether there is a gap to fetch.
     package mutating func note(
-        _ place: MemoryPartition, through offset: UInt64, _ record: Record? = nil, of run: Origin?,
+        _ memoryPartition: MemoryPartition, through offset: UInt64, _ record: Record? = nil, of run: Origin?,
         in turn: inout ReplicationTurn
     ) -> Bool {
-        guard offset > 0, let run, place.partition.origin == run else { return false }
-        if let held = turn.ledger.highWatermark(of: place), offset <= held { return false }
-        guard origins[run.node, default: OriginGaps()].note(place, through: offset, limit: settings.maximumMemoryGaps)
+        guard offset > 0, let run, memoryPartition.partition.origin == run else { return false }
+        if let held = turn.ledger.highWatermark(of: memoryPartition), offset <= held { return false }
+        guard
+            origins[run.node, default: OriginGaps()].note(
+                memoryPartition, through: offset, limit: settings.maximumMemoryGaps)
         else {
-            turn.ledger.raise([HighWatermark(place, offset)])
+            turn.ledger.raise([HighWatermark(memoryPartition, offset)])
             return false
         }
-        if let record { origins[run.node]!.keep(record, at: offset, of: place, limit: settings.earlyBytes) }
+        if let record { origins[run.node]!.keep(record, at: offset, of: memoryPartition, limit: settings.earlyBytes) }
         return true
     }
 
     /// Extends the deadline of a gap, because a new record of its partition has arrived.
-    package mutating func progressed(_ place: MemoryPartition, at now: MonotonicTime) {
-        origins[place.partition.origin.node]?.progressed(place, deadline: now + settings.fetchTimeout)
+    package mutating func progressed(_ memoryPartition: MemoryPartition, at now: MonotonicTime) {
+        origins[memoryPartition.partition.origin.node]?.progressed(
+            memoryPartition, deadline: now + settings.fetchTimeout)
     }
 
     /// Reports messages as lost, because the origin's ring buffer no longer has them.
     package func lost(
-        _ place: MemoryPartition, _ offsets: ClosedRange<UInt64>, of node: NodeID, in turn: inout ReplicationTurn
+        _ memoryPartition: MemoryPartition, _ offsets: ClosedRange<UInt64>, of node: NodeID,
+        in turn: inout ReplicationTurn
     ) {
-        guard origins[node]?.gaps[place] != nil, let held = turn.ledger.highWatermark(of: place),
+        guard origins[node]?.gaps[memoryPartition] != nil, let held = turn.ledger.highWatermark(of: memoryPartition),
             offsets.lowerBound - 1 <= held
         else { return }
-        turn.ledger.raise([HighWatermark(place, offsets.upperBound)])
+        turn.ledger.raise([HighWatermark(memoryPartition, offsets.upperBound)])
     }
 
     /// Ends a fetch after the node has sent what it had. Passes buffered out-of-order records to the ledger if they are
     /// now in sequence.
     ///
     /// - Returns: whether the partition had a gap. If so, the next partition can be fetched.
-    package mutating func fetched(_ place: MemoryPartition, from node: NodeID, in turn: inout ReplicationTurn) -> Bool {
-        guard let gap = origins[node]?.gaps[place] else { return false }
-        let early = origins[node]!.takeEarly(of: place)
-        let held = turn.ledger.highWatermark(of: place) ?? 0
+    package mutating func fetched(_ memoryPartition: MemoryPartition, from node: NodeID, in turn: inout ReplicationTurn)
+        -> Bool
+    {
+        guard let gap = origins[node]?.gaps[memoryPartition] else { return false }
+        let early = origins[node]!.takeEarly(of: memoryPartition)
+        let held = turn.ledger.highWatermark(of: memoryPartition) ?? 0
         let following = early.drop { $0.message.map { $0.offset <= held } ?? true }
         if let first = following.first?.message?.offset, first - held == 1 {
             _ = turn.ledger.admit(Array(following))
         } else {
             for record in following {
-                origins[node]!.keep(record, at: record.message?.offset ?? 0, of: place, limit: settings.earlyBytes)
+                origins[node]!.keep(
+                    record, at: record.message?.offset ?? 0, of: memoryPartition, limit: settings.earlyBytes)
             }
         }
-        if let held = turn.ledger.highWatermark(of: place), held >= gap.highWatermark {
-            origins[node]!.remove(place)
+        if let held = turn.ledger.highWatermark(of: memoryPartition), held >= gap.highWatermark {
+            origins[node]!.remove(memoryPartition)
         } else {
             origins[node]!.rotate()
         }
@@ -78,19 +85,19 @@ package struct MemoryGaps {
     /// The next partition to fetch from a node, and this node's last offset in that partition. Returns nil if a fetch
     /// is running or nothing can be fetched.
     package mutating func nextFetch(from node: NodeID, in turn: inout ReplicationTurn) -> (
-        place: MemoryPartition, after: UInt64
+        memoryPartition: MemoryPartition, after: UInt64
     )? {
         guard let gapCount = origins[node]?.queue.count, origins[node]!.requestedAt == nil else { return nil }
         for _ in 0..<gapCount {
-            let place = origins[node]!.queue.first!
-            origins[node]!.start(place, deadline: turn.now + settings.fetchTimeout)
+            let memoryPartition = origins[node]!.queue.first!
+            origins[node]!.start(memoryPartition, deadline: turn.now + settings.fetchTimeout)
             // The ledger does not know the topic yet, because the record of its creation has not arrived.
-            guard let held = turn.ledger.highWatermark(of: place) else {
+            guard let held = turn.ledger.highWatermark(of: memoryPartition) else {
                 origins[node]!.rotate()
                 continue
             }
             origins[node]!.requestedAt = turn.now
-            return (place, held)
+            return (memoryPartition, held)
         }
         return nil
     }
@@ -106,13 +113,13 @@ package struct MemoryGaps {
     package mutating func advance(_ node: NodeID, run: Origin?, in turn: inout ReplicationTurn) -> Int {
         guard let queue = origins[node]?.queue else { return 0 }
         var givenUp = 0
-        for place in queue {
-            let gap = origins[node]!.gaps[place]!
-            if let held = turn.ledger.highWatermark(of: place), held >= gap.highWatermark {
-                origins[node]!.remove(place)
-            } else if place.partition.origin != run || turn.now >= gap.deadline ?? .distantFuture {
-                giveUp(gap, at: place, in: &turn)
-                origins[node]!.remove(place)
+        for memoryPartition in queue {
+            let gap = origins[node]!.gaps[memoryPartition]!
+            if let held = turn.ledger.highWatermark(of: memoryPartition), held >= gap.highWatermark {
+                origins[node]!.remove(memoryPartition)
+            } else if memoryPartition.partition.origin != run || turn.now >= gap.deadline ?? .distantFuture {
+                giveUp(gap, at: memoryPartition, in: &turn)
+                origins[node]!.remove(memoryPartition)
                 givenUp += 1
             }
         }
@@ -124,12 +131,12 @@ package struct MemoryGaps {
     }
 
     /// Passes the buffered out-of-order records to the ledger, and reports the missing messages as lost.
-    private func giveUp(_ gap: OriginGaps.Gap, at place: MemoryPartition, in turn: inout ReplicationTurn) {
+    private func giveUp(_ gap: OriginGaps.Gap, at memoryPartition: MemoryPartition, in turn: inout ReplicationTurn) {
         for record in gap.early {
             guard let message = record.message else { continue }
-            turn.ledger.raise([HighWatermark(place, message.offset - 1)])
+            turn.ledger.raise([HighWatermark(memoryPartition, message.offset - 1)])
             _ = turn.ledger.admit([record])
         }
-        turn.ledger.raise([HighWatermark(place, gap.highWatermark)])
+        turn.ledger.raise([HighWatermark(memoryPartition, gap.highWatermark)])
     }
 }

@@ -24,46 +24,48 @@ struct OriginGaps {
     var isEmpty: Bool { gaps.isEmpty }
 
     /// Notes that a partition has messages up to an offset. Returns false if there are `limit` gaps already.
-    mutating func note(_ place: MemoryPartition, through highWatermark: UInt64, limit: Int) -> Bool {
-        if gaps[place] != nil {
-            gaps[place]!.highWatermark = max(gaps[place]!.highWatermark, highWatermark)
+    mutating func note(_ memoryPartition: MemoryPartition, through highWatermark: UInt64, limit: Int) -> Bool {
+        if gaps[memoryPartition] != nil {
+            gaps[memoryPartition]!.highWatermark = max(gaps[memoryPartition]!.highWatermark, highWatermark)
             return true
         }
         guard gaps.count < limit else { return false }
-        gaps[place] = Gap(highWatermark: highWatermark)
-        queue.append(place)
+        gaps[memoryPartition] = Gap(highWatermark: highWatermark)
+        queue.append(memoryPartition)
         return true
     }
 
     /// Buffers an out-of-order record if there is room. Otherwise it is fetched again later.
-    mutating func keep(_ record: Record, at offset: UInt64, of place: MemoryPartition, limit: Int) {
+    mutating func keep(_ record: Record, at offset: UInt64, of memoryPartition: MemoryPartition, limit: Int) {
         let cost = RecordTail.cost(of: record)
-        guard gaps[place] != nil, earlyBytes + cost <= limit else { return }
-        if let last = gaps[place]?.early.last?.message?.offset, last >= offset { return }
+        guard gaps[memoryPartition] != nil, earlyBytes + cost <= limit else { return }
+        if let last = gaps[memoryPartition]?.early.last?.message?.offset, last >= offset { return }
         earlyBytes += cost
-        gaps[place]!.early.append(record)
+        gaps[memoryPartition]!.early.append(record)
     }
 
     /// Removes and returns the buffered out-of-order records of a partition.
-    mutating func takeEarly(of place: MemoryPartition) -> [Record] {
-        guard let records = gaps[place]?.early, !records.isEmpty else { return [] }
-        gaps[place]!.early = []
+    mutating func takeEarly(of memoryPartition: MemoryPartition) -> [Record] {
+        guard let records = gaps[memoryPartition]?.early, !records.isEmpty else { return [] }
+        gaps[memoryPartition]!.early = []
         earlyBytes -= records.reduce(0) { $0 + RecordTail.cost(of: $1) }
         return records
     }
 
     /// Sets the deadline of a gap, unless it is already set.
-    mutating func start(_ place: MemoryPartition, deadline: MonotonicTime) {
-        if gaps[place]?.deadline == nil { gaps[place]?.deadline = deadline }
+    mutating func start(_ memoryPartition: MemoryPartition, deadline: MonotonicTime) {
+        if gaps[memoryPartition]?.deadline == nil { gaps[memoryPartition]?.deadline = deadline }
     }
 
     /// Extends the deadline of a gap, because a record has arrived.
-    mutating func progressed(_ place: MemoryPartition, deadline: MonotonicTime) { gaps[place]?.deadline = deadline }
+    mutating func progressed(_ memoryPartition: MemoryPartition, deadline: MonotonicTime) {
+        gaps[memoryPartition]?.deadline = deadline
+    }
 
-    mutating func remove(_ place: MemoryPartition) {
-        _ = takeEarly(of: place)
-        gaps[place] = nil
-        guard queue.first == place else { return queue.removeAll { $0 == place } }
+    mutating func remove(_ memoryPartition: MemoryPartition) {
+        _ = takeEarly(of: memoryPartition)
+        gaps[memoryPartition] = nil
+        guard queue.first == memoryPartition else { return queue.removeAll { $0 == memoryPartition } }
         requestedAt = nil
         queue.removeFirst()
     }

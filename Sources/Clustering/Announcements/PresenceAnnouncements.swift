@@ -43,7 +43,7 @@ package struct PresenceAnnouncements {
                 return .presence(base: base, part)
             }
         }
-        let entries = local.set.sorted.filter { $0.key.place.kind.needs <= wireVersion }
+        let entries = local.set.sorted.filter { $0.key.scope.kind.needs <= wireVersion }
         let parts = LaneItem.parts(entries, of: LaneItem.partBytes) { $0.key.wireSize + $0.entry.wireSize }
         return parts.enumerated().map { number, part in
             .presenceSet(version: local.version, isFirst: number == 0, isLast: number == parts.count - 1, part)
@@ -105,26 +105,26 @@ package struct PresenceAnnouncements {
         _ what: PresenceEvent.What, _ key: PresenceKey, _ entry: PresenceEntry, replacing previous: PresenceEntry?,
         of node: NodeID
     ) -> PresenceShift {
-        var shift = PresenceShift(what: what, key: key, entry: entry, node: node, count: count(of: key.place))
-        guard key.place.kind == .member else { return shift }
+        var shift = PresenceShift(what: what, key: key, entry: entry, node: node, count: count(of: key.scope))
+        guard key.scope.kind == .member else { return shift }
         // Add before removing, so that a change of state does not look like a departure.
-        if what != .left { shift.isNewUser = users.add(entry.user, to: key.place.topic) }
-        if let user = previous?.user, users.remove(user, from: key.place.topic) { shift.departedUser = user }
+        if what != .left { shift.isNewUser = users.add(entry.user, to: key.scope.topic) }
+        if let user = previous?.user, users.remove(user, from: key.scope.topic) { shift.departedUser = user }
         return shift
     }
 
     // MARK: All clients
 
     /// The entries in a presence scope, across all nodes, unsorted.
-    package func entries(of place: PresenceScope) -> [(node: NodeID, connection: String, entry: PresenceEntry)] {
-        peers.reduce(local.set.entries(of: place).map { (node, $0.key, $0.value) }) { found, peer in
-            found + peer.value.set.entries(of: place).map { (peer.key, $0.key, $0.value) }
+    package func entries(of scope: PresenceScope) -> [(node: NodeID, connection: String, entry: PresenceEntry)] {
+        peers.reduce(local.set.entries(of: scope).map { (node, $0.key, $0.value) }) { found, peer in
+            found + peer.value.set.entries(of: scope).map { (peer.key, $0.key, $0.value) }
         }
     }
 
     /// The number of entries in a presence scope, across all nodes.
-    package func count(of place: PresenceScope) -> Int {
-        peers.values.reduce(local.set.count(of: place)) { $0 + $1.set.count(of: place) }
+    package func count(of scope: PresenceScope) -> Int {
+        peers.values.reduce(local.set.count(of: scope)) { $0 + $1.set.count(of: scope) }
     }
 
     /// The number of different users among a topic's members, across all nodes.
@@ -134,7 +134,7 @@ package struct PresenceAnnouncements {
     package var peerEntries: [PresenceShift] {
         peers.sorted { $0.key < $1.key }.flatMap { node, peer in
             peer.set.sorted.map {
-                PresenceShift(what: .joined, key: $0.key, entry: $0.entry, node: node, count: count(of: $0.key.place))
+                PresenceShift(what: .joined, key: $0.key, entry: $0.entry, node: node, count: count(of: $0.key.scope))
             }
         }
     }
@@ -161,8 +161,8 @@ extension PresenceChange {
     /// Adapts the change for a peer that uses this version of the lane format. An unsupported change becomes a removal
     /// that has no effect. It cannot be omitted, because both nodes count changes to track the presence version.
     fileprivate func readable(in version: UInt8) -> PresenceChange {
-        guard key.place.kind.needs > version else { return self }
-        return .remove(PresenceKey(.typing, in: key.place.topic, connection: ""))
+        guard key.scope.kind.needs > version else { return self }
+        return .remove(PresenceKey(.typing, in: key.scope.topic, connection: ""))
     }
 
     /// The approximate size in a frame, in bytes.
@@ -175,7 +175,7 @@ extension PresenceChange {
 }
 
 extension PresenceKey {
-    fileprivate var wireSize: Int { place.topic.text.utf8.count + connection.utf8.count + 6 }
+    fileprivate var wireSize: Int { scope.topic.text.utf8.count + connection.utf8.count + 6 }
 }
 
 extension PresenceEntry {

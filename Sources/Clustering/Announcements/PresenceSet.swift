@@ -2,7 +2,7 @@ import Model
 
 /// The clients of one node that are present or typing.
 struct PresenceSet: Equatable {
-    private var places: [PresenceScope: [String: PresenceEntry]] = [:]
+    private var scopes: [PresenceScope: [String: PresenceEntry]] = [:]
     private(set) var count = 0
 
     /// Applies a change. Returns its effect and the entry concerned; nil if nothing changed.
@@ -10,30 +10,30 @@ struct PresenceSet: Equatable {
         let key = change.key
         switch change {
         case .set(_, let entry):
-            let replaced = places[key.place, default: [:]].updateValue(entry, forKey: key.connection)
+            let replaced = scopes[key.scope, default: [:]].updateValue(entry, forKey: key.connection)
             if replaced == nil { count += 1 }
             return replaced == entry ? nil : (replaced == nil ? .joined : .updated, entry)
         case .remove:
-            guard let removed = places[key.place]?.removeValue(forKey: key.connection) else { return nil }
-            if places[key.place]?.isEmpty == true { places[key.place] = nil }
+            guard let removed = scopes[key.scope]?.removeValue(forKey: key.connection) else { return nil }
+            if scopes[key.scope]?.isEmpty == true { scopes[key.scope] = nil }
             count -= 1
             return (.left, removed)
         }
     }
 
-    func entries(of place: PresenceScope) -> [String: PresenceEntry] { places[place] ?? [:] }
+    func entries(of scope: PresenceScope) -> [String: PresenceEntry] { scopes[scope] ?? [:] }
 
-    func count(of place: PresenceScope) -> Int {
-        guard place.kind == .subscribers else { return places[place]?.count ?? 0 }
-        return entries(of: place).values.reduce(0) { $0 + $1.subscribers }
+    func count(of scope: PresenceScope) -> Int {
+        guard scope.kind == .subscribers else { return scopes[scope]?.count ?? 0 }
+        return entries(of: scope).values.reduce(0) { $0 + $1.subscribers }
     }
 
-    subscript(key: PresenceKey) -> PresenceEntry? { places[key.place]?[key.connection] }
+    subscript(key: PresenceKey) -> PresenceEntry? { scopes[key.scope]?[key.connection] }
 
     /// All entries, sorted by key.
     var sorted: [(key: PresenceKey, entry: PresenceEntry)] {
-        places.flatMap { place, entries in
-            entries.map { (PresenceKey(place.kind, in: place.topic, connection: $0.key), $0.value) }
+        scopes.flatMap { scope, entries in
+            entries.map { (PresenceKey(scope.kind, in: scope.topic, connection: $0.key), $0.value) }
         }.sorted { $0.key < $1.key }
     }
 

@@ -32,7 +32,7 @@ package protocol ReplicaLedger: AnyObject {
 
     /// The last accepted offset of a partition in a memory topic; nil if this node does not have the topic in that
     /// generation.
-    func highWatermark(of place: MemoryPartition) -> UInt64?
+    func highWatermark(of memoryPartition: MemoryPartition) -> UInt64?
 
     /// The last offsets of this node's own partitions in the memory topics that match one of the filters.
     func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark]

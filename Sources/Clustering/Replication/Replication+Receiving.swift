@@ -74,14 +74,14 @@ extension Replication {
         var early: [Slot: UInt64] = [:]
         var held: VersionVector?
         for (record, isTaken) in zip(records, taken) {
-            let place = record.memoryPlace
+            let memoryPartition = record.memoryPartition
             if isTaken {
                 pulls.progressed(record.origin, at: turn.now)
-                if let place { gaps.progressed(place, at: turn.now) }
+                if let memoryPartition { gaps.progressed(memoryPartition, at: turn.now) }
                 continue
             }
-            if let place, let offset = record.message?.offset {
-                noteGap(place, through: offset, record, on: index, in: &turn)
+            if let memoryPartition, let offset = record.message?.offset {
+                noteGap(memoryPartition, through: offset, record, on: index, in: &turn)
             }
             guard record.position > 0 else { continue }
             if repairs.keepIfMissing(record, from: lanes[index].peer, at: turn.now) { counters.recordsRecovered += 1 }
@@ -141,13 +141,13 @@ extension Replication {
             interests.confirmed(version, by: peer)
         case .subscribers(let counts): subscribers.merge(counts, from: peer)
         case .highWatermarks(let marks):
-            for mark in marks { noteGap(mark.place, through: mark.offset, nil, on: index, in: &turn) }
-        case .fetch(let place, let after):
-            guard place.partition.origin == own else { return }
-            lanes[index].reads.fetch(place, after: after)
-        case .lost(let place, let offsets): gaps.lost(place, offsets, of: peer, in: &turn)
-        case .fetched(let place):
-            if gaps.fetched(place, from: peer, in: &turn) { fetchNext(from: peer, in: &turn) }
+            for mark in marks { noteGap(mark.memoryPartition, through: mark.offset, nil, on: index, in: &turn) }
+        case .fetch(let memoryPartition, let after):
+            guard memoryPartition.partition.origin == own else { return }
+            lanes[index].reads.fetch(memoryPartition, after: after)
+        case .lost(let memoryPartition, let offsets): gaps.lost(memoryPartition, offsets, of: peer, in: &turn)
+        case .fetched(let memoryPartition):
+            if gaps.fetched(memoryPartition, from: peer, in: &turn) { fetchNext(from: peer, in: &turn) }
         // Ignore peers that membership does not consider alive. Their death would never be reported, so their clients
         // would appear present forever.
         case .presence(let base, let changes):
@@ -177,10 +177,10 @@ extension Replication {
 
     /// Requests the missing messages of a peer's partition, which has messages up to `offset`.
     private mutating func noteGap(
-        _ place: MemoryPartition, through offset: UInt64, _ record: Record?, on index: LaneIndex,
+        _ memoryPartition: MemoryPartition, through offset: UInt64, _ record: Record?, on index: LaneIndex,
         in turn: inout ReplicationTurn
     ) {
-        guard gaps.note(place, through: offset, record, of: lanes[index].run, in: &turn) else { return }
+        guard gaps.note(memoryPartition, through: offset, record, of: lanes[index].run, in: &turn) else { return }
         fetchNext(from: lanes[index].peer, in: &turn)
     }
 
@@ -194,7 +194,7 @@ extension Replication {
         var fresh: [HighWatermark] = []
         for mark in marks {
             if interests.hasForwarded(mark.topic, by: lanes[index].peer) {
-                noteGap(mark.place, through: mark.offset, nil, on: index, in: &turn)
+                noteGap(mark.memoryPartition, through: mark.offset, nil, on: index, in: &turn)
             } else {
                 fresh.append(mark)
             }
@@ -209,7 +209,7 @@ extension Replication {
             let fetch = gaps.nextFetch(from: peer, in: &turn)
         else { return }
         counters.fetches += 1
-        lanes[index].append(.fetch(fetch.place, after: fetch.after))
+        lanes[index].append(.fetch(fetch.memoryPartition, after: fetch.after))
     }
 
     /// Applies a change of a peer's interest. Replies with the last offsets of the topics that this node now starts
@@ -231,7 +231,7 @@ extension Replication {
 
 extension Record {
     /// The partition that the record belongs to; nil if the record is not from a memory topic.
-    fileprivate var memoryPlace: MemoryPartition? {
+    fileprivate var memoryPartition: MemoryPartition? {
         guard position == 0, let message else { return nil }
         return MemoryPartition(topic: message.topic, partition: partition(of: message))
     }

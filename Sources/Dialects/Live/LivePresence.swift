@@ -32,7 +32,7 @@ enum LivePresence {
             case .updated: "update"
             case .left: "leave"
             }
-        return frame("presence", event.key.place.topic, word) { writer in
+        return frame("presence", event.key.scope.topic, word) { writer in
             person(event.entry, event.node, event.key.connection, to: &writer)
             state(event.entry, to: &writer)
         }
@@ -46,7 +46,7 @@ enum LivePresence {
     }
 
     static func typing(_ event: PresenceEvent) -> [UInt8] {
-        frame("typing", event.key.place.topic, event.what == .left ? "stop" : "start") { writer in
+        frame("typing", event.key.scope.topic, event.what == .left ? "stop" : "start") { writer in
             person(event.entry, event.node, event.key.connection, to: &writer)
         }
     }

@@ -84,7 +84,7 @@ enum NewLoomEvents {
     static func typing(_ event: PresenceEvent) -> [UInt8] {
         object("typing") { writer in
             writer.key("chat_id")
-            let topic = event.key.place.topic
+            let topic = event.key.scope.topic
             writer.raw(event.entry.state.isEmpty ? id(of: topic, .chat, in: nil) : event.entry.state)
             writer.key("user")
             writer.string(event.entry.user)

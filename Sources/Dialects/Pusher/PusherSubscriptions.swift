@@ -67,6 +67,6 @@ struct PusherSubscriptions {
     }
 
     mutating func steps(for event: PresenceEvent) -> [DialectStep] {
-        (subscriptions[event.key.place.topic]?.frames(for: event) ?? []).map { .send($0) }
+        (subscriptions[event.key.scope.topic]?.frames(for: event) ?? []).map { .send($0) }
     }
 }

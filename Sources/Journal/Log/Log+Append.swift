@@ -153,7 +153,7 @@ extension Log {
     private mutating func keepInMemory(_ sequenced: Sequenced) {
         guard let message = sequenced.record.message else { return }
         let key = TopicGeneration(name: message.topic, generation: message.generation)
-        guard let place = topics.index(forKey: key) else {
+        guard let index = topics.index(forKey: key) else {
             // Deleting a generation removes its index. So check the registry for a deletion only if there is no index.
             guard registry.ended(message.topic) < message.generation else { return }
             topics[key] = MessageIndex(deduplication: deduplication, ring: RecordRun())
@@ -162,10 +162,10 @@ extension Log {
         epochs.observe(sequenced.record.origin, at: sequenced.record.time)
         if sequenced.isLost {
             let partition = sequenced.record.partition(of: message)
-            return topics.values[place].advanceHead(of: partition, to: message.offset, time: sequenced.record.time)
+            return topics.values[index].advanceHead(of: partition, to: message.offset, time: sequenced.record.time)
         }
         var dropped: [Entry] = []
-        let (isNew, change) = topics.values[place].appendToRing(
+        let (isNew, change) = topics.values[index].appendToRing(
             sequenced, message, messages: settings.ringMessages, bytes: settings.ringBytes, dropped: &dropped)
         for entry in dropped { markDead(entry) }
         guard isNew else { return }

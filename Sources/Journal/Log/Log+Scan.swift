@@ -159,9 +159,9 @@ extension Log {
         let index = Int(slot.index)
         guard progress.positions[index] < position else { return true }
         let run = AbsentRun(origin: origin, slot: slot, from: progress.positions[index] + 1, to: position)
-        if let place = repairs.firstRecoverable(origin, slot, from: run.from, to: run.to) {
+        if let recoverable = repairs.firstRecoverable(origin, slot, from: run.from, to: run.to) {
             // The next scan must start where the repaired records will be.
-            progress.chunk.next = min(progress.chunk.next, place)
+            progress.chunk.next = min(progress.chunk.next, recoverable)
             progress.chunk.isHeldUp = true
             return false
         }

@@ -4,7 +4,7 @@ import Model
 package struct SyncTicket: Sendable {
     let files: [String]
     let directory: Bool
-    let place: LogLocation
+    let location: LogLocation
     /// After the sync, every record up to this local sequence is durable.
     package let through: UInt64
 
@@ -32,7 +32,7 @@ extension Log {
     func syncTicket() -> SyncTicket {
         let unsynced = segments.all.filter { LogLocation(segment: $0.firstSequence, length: $0.size) > durable }
         return SyncTicket(
-            files: unsynced.map(\.name), directory: syncProgress.isDirectoryDirty, place: segments.end,
+            files: unsynced.map(\.name), directory: syncProgress.isDirectoryDirty, location: segments.end,
             through: appendedThrough)
     }
 
@@ -44,7 +44,7 @@ extension Log {
 
     /// Marks everything that a ticket covers as durable.
     mutating func markDurable(_ ticket: SyncTicket) {
-        syncProgress.advance(to: ticket.place, through: ticket.through)
+        syncProgress.advance(to: ticket.location, through: ticket.through)
         if durable >= segments.end { syncProgress.advance(to: durable, through: appendedThrough) }
     }
 

@@ -43,7 +43,7 @@ package struct Log: Sendable {
     package var durableThrough: UInt64 { syncProgress.through }
 
     /// The location in the files up to which everything is durable.
-    package var durable: LogLocation { syncProgress.place }
+    package var durable: LogLocation { syncProgress.location }
 
     /// The error of a failed sync. Once it is set, the log accepts no more appends.
     package var failure: StorageError? { syncProgress.failure }

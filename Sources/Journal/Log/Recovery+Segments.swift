@@ -18,9 +18,9 @@ extension Recovery {
         var length = max(bytes.count, SegmentFormat.headerSize, log.compaction.lengths.lengths[firstSequence] ?? 0)
         var isRewritten = false
         switch SegmentFormat.verdict(onHeader: bytes) {
-        case .valid(let place) where place.segment == .max:
+        case .valid(let location) where location.segment == .max:
             // A rewritten segment was synced as a whole, and its header contains its length.
-            length = max(bytes.count, place.length)
+            length = max(bytes.count, location.length)
             isRewritten = true
         case .valid(let previous):
             markTruncated(before: previous)
@@ -62,12 +62,12 @@ extension Recovery {
     }
 
     /// Marks the end of the last segment as damaged if the next segment's header says that the file was longer.
-    private mutating func markTruncated(before place: LogLocation) {
-        guard let last = log.segments.active, last.firstSequence == place.segment,
-            !last.isRewritten, last.size < place.length, isDurable(place.segment, place.length - 1)
+    private mutating func markTruncated(before location: LogLocation) {
+        guard let last = log.segments.active, last.firstSequence == location.segment,
+            !last.isRewritten, last.size < location.length, isDurable(location.segment, location.length - 1)
         else { return }
-        addHole(last.size..<place.length, in: last.number)
-        log.segments[last.number].size = place.length
+        addHole(last.size..<location.length, in: last.number)
+        log.segments[last.number].size = location.length
     }
 
     private func isDurable(_ firstSequence: UInt64, _ position: Int) -> Bool {

@@ -56,9 +56,9 @@ package struct Segment: Sendable {
     private static let none = [UInt64](repeating: 0, count: Slot.count)
 
     /// Sets a position and returns the previous one.
-    private static func set(_ place: inout UInt64, to position: UInt64) -> UInt64 {
-        defer { place = position }
-        return place
+    private static func set(_ last: inout UInt64, to position: UInt64) -> UInt64 {
+        defer { last = position }
+        return last
     }
 
     /// Where to start reading the file to find the records from this local sequence onward.

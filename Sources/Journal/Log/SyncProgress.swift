@@ -3,7 +3,7 @@ package struct SyncProgress: Sendable {
     /// Every record up to this local sequence survives a power failure.
     package private(set) var through: UInt64 = 0
     /// The location in the files up to which everything is durable.
-    package private(set) var place = LogLocation.start
+    package private(set) var location = LogLocation.start
     /// The error of a failed sync. Once it is set, the log accepts no more appends.
     package private(set) var failure: StorageError?
     /// Whether another thread is performing a sync.
@@ -23,8 +23,8 @@ package struct SyncProgress: Sendable {
     package mutating func markDirectoryIncluded() { isDirectoryDirty = false }
 
     /// Marks everything up to a location and a local sequence as durable.
-    package mutating func advance(to place: LogLocation, through sequence: UInt64) {
-        self.place = max(self.place, place)
+    package mutating func advance(to location: LogLocation, through sequence: UInt64) {
+        self.location = max(self.location, location)
         through = max(through, sequence)
     }
 

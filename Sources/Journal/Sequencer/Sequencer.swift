@@ -93,18 +93,18 @@ package struct Sequencer: Sendable {
         if let key, let known, let duplicate = recent.duplicate(of: key) {
             return .success(known.asRepeat(sequence: duplicate))
         }
-        let place = TopicGeneration(name: draft.topic, generation: topic.generation)
+        let topicGeneration = TopicGeneration(name: draft.topic, generation: topic.generation)
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
         if topic.kind == .table {
             // Consumers have their own limit. A user who fills a table must not lock out everybody's sessions.
             let capacity = draft.topic == TopicName.consumers ? Int.max : rowLimit
-            switch rows.version(of: draft, in: place, isRepeat: known != nil, capacity: capacity) {
+            switch rows.version(of: draft, in: topicGeneration, isRepeat: known != nil, capacity: capacity) {
             case .failure(let refusal): return .failure(refusal)
             case .success(let made): (event, change) = (made.event.rawValue, made)
             }
         }
-        let offset = heads[place, default: Cursor()].advance(partition)
+        let offset = heads[topicGeneration, default: Cursor()].advance(partition)
         // Use the registry's spelling of the topic name. The draft may use an equivalent Unicode form, which would hash
         // to a different slot.
         let message = Message(
@@ -299,9 +299,9 @@ package struct Sequencer: Sendable {
         of name: TopicName, _ partition: Partition, to offset: UInt64, into batch: inout [Sequenced]
     ) {
         guard registry.topic(name)?.generation == partition.generation, partition.origin != origin else { return }
-        let place = TopicGeneration(name: name, generation: partition.generation)
-        guard offset > heads[place, default: Cursor()][partition] else { return }
-        heads[place, default: Cursor()].advance(partition, to: offset)
+        let topicGeneration = TopicGeneration(name: name, generation: partition.generation)
+        guard offset > heads[topicGeneration, default: Cursor()][partition] else { return }
+        heads[topicGeneration, default: Cursor()].advance(partition, to: offset)
         sequence += 1
         let message = Message(
             topic: name, generation: partition.generation, offset: offset, event: "", key: nil, publisher: "",
@@ -321,8 +321,8 @@ package struct Sequencer: Sendable {
             guard let topic = registry.topic(message.topic), topic.generation == message.generation,
                 topic.durability == .memory
             else { return .known }
-            let place = TopicGeneration(name: message.topic, generation: message.generation)
-            let held = heads[place]?[record.partition(of: message)] ?? 0
+            let topicGeneration = TopicGeneration(name: message.topic, generation: message.generation)
+            let held = heads[topicGeneration]?[record.partition(of: message)] ?? 0
             guard message.offset > held else { return .known }
             guard message.offset - held == 1 else { return .early }
         case .topic(let change):
@@ -400,8 +400,8 @@ package struct Sequencer: Sendable {
     private mutating func register(_ message: Message, of record: Record, at wall: WallTime) -> Visibility {
         if message.generation <= registry.ended(message.topic) { return .hidden }
         let partition = record.partition(of: message)
-        let place = TopicGeneration(name: message.topic, generation: message.generation)
-        heads[place, default: Cursor()].advance(partition, to: message.offset)
+        let topicGeneration = TopicGeneration(name: message.topic, generation: message.generation)
+        heads[topicGeneration, default: Cursor()].advance(partition, to: message.offset)
         if let expiry = message.expiry, expiry <= wall { return .hidden }
         guard let key = RepeatKey(message) else { return .shown }
         if let known = recent.find(key, near: record.time), known.partition.generation >= message.generation {
@@ -428,9 +428,9 @@ package struct Sequencer: Sendable {
 
     private mutating func forgetEnded(_ transition: TopicTransition) {
         if let before = transition.before, before.generation != transition.after?.generation {
-            let place = TopicGeneration(name: before.name, generation: before.generation)
-            heads[place] = nil
-            rows.forget(place)
+            let topicGeneration = TopicGeneration(name: before.name, generation: before.generation)
+            heads[topicGeneration] = nil
+            rows.forget(topicGeneration)
         }
     }
 }

@@ -25,8 +25,8 @@ package struct SequencerStart: Sendable {
         rows = recovered.rows
         for (name, cursor) in recovered.heads {
             for (partition, offset) in cursor.offsets {
-                let place = TopicGeneration(name: name, generation: partition.generation)
-                heads[place, default: Cursor()].advance(partition, to: offset)
+                let topicGeneration = TopicGeneration(name: name, generation: partition.generation)
+                heads[topicGeneration, default: Cursor()].advance(partition, to: offset)
             }
         }
     }

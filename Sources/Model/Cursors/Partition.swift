@@ -35,8 +35,8 @@ package struct Partition: Hashable, Comparable, Sendable, CustomStringConvertibl
         count += 1
         let digits = generation.decimalDigitCount
         var rest = generation
-        for place in (count..<count + digits).reversed() {
-            text.initializeElement(at: place, to: UInt8(ascii: "0") + UInt8(rest % 10))
+        for index in (count..<count + digits).reversed() {
+            text.initializeElement(at: index, to: UInt8(ascii: "0") + UInt8(rest % 10))
             rest /= 10
         }
         return count + digits

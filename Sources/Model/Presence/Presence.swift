@@ -1,16 +1,16 @@
 /// Identifies one presence entry: a connection, a topic, and what the connection announced there.
 package struct PresenceKey: Hashable, Comparable, Sendable {
-    package let place: PresenceScope
+    package let scope: PresenceScope
     /// The connection's session id, unique in the cluster.
     package let connection: String
 
     package init(_ kind: PresenceScope.Kind, in topic: TopicName, connection: String) {
-        place = PresenceScope(kind: kind, topic: topic)
+        scope = PresenceScope(kind: kind, topic: topic)
         self.connection = connection
     }
 
     package static func < (left: PresenceKey, right: PresenceKey) -> Bool {
-        (left.place, left.connection) < (right.place, right.connection)
+        (left.scope, left.connection) < (right.scope, right.connection)
     }
 }
 

@@ -1,13 +1,13 @@
 /// A request to read a memory topic's ring buffer, to send its messages to a peer.
 package struct RingRead: Sendable {
-    package let place: MemoryPartition
+    package let memoryPartition: MemoryPartition
     /// The last offset that the peer has.
     package let after: UInt64
     /// The approximate size of the answer, in bytes.
     package let byteLimit: Int
 
-    package init(place: MemoryPartition, after: UInt64, byteLimit: Int) {
-        self.place = place
+    package init(memoryPartition: MemoryPartition, after: UInt64, byteLimit: Int) {
+        self.memoryPartition = memoryPartition
         self.after = after
         self.byteLimit = byteLimit
     }
@@ -15,7 +15,7 @@ package struct RingRead: Sendable {
 
 /// The answer to a ``RingRead``, in ascending order. Every gap is listed as `lost`.
 package struct RingChunk: Sendable {
-    package let place: MemoryPartition
+    package let memoryPartition: MemoryPartition
     package let items: [Item]
 
     package enum Item: Sendable {
@@ -24,8 +24,8 @@ package struct RingChunk: Sendable {
         case lost(ClosedRange<UInt64>)
     }
 
-    package init(place: MemoryPartition, items: [Item]) {
-        self.place = place
+    package init(memoryPartition: MemoryPartition, items: [Item]) {
+        self.memoryPartition = memoryPartition
         self.items = items
     }
 }

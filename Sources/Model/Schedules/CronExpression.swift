@@ -153,7 +153,7 @@ extension CronExpression {
     }
 
     private static func value(_ text: Substring, _ field: Field) throws(CronError) -> Int {
-        if let place = field.names.firstIndex(of: String(text)) { return field.range.lowerBound + place }
+        if let index = field.names.firstIndex(of: String(text)) { return field.range.lowerBound + index }
         guard let number = Int(text), text.allSatisfy(\.isNumber) else { throw .field(field.rawValue, String(text)) }
         guard field.range.contains(number) else {
             throw .value(field.rawValue, number, field.range.lowerBound, field.range.upperBound)

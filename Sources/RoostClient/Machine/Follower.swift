@@ -32,7 +32,7 @@ struct Follower {
     var isPaused = false
     /// Whether there is a position to resume from.
     var isStarted = false
-    private(set) var places: [String: Offsets] = [:]
+    private(set) var cursors: [String: Offsets] = [:]
     /// The cursor that the caller passed as `since`, by topic.
     private let start: [String: Offsets]
     /// The publish times of the messages that this subscription has recently received.
@@ -45,18 +45,18 @@ struct Follower {
         self.options = options
         let since = options.since?.view
         if isWildcard(topic) {
-            let places = since?.members().map { ($0.key, $0.value.offsets) } ?? []
-            start = Dictionary(places) { first, _ in first }
+            let cursors = since?.members().map { ($0.key, $0.value.offsets) } ?? []
+            start = Dictionary(cursors) { first, _ in first }
         } else {
             start = [topic: since?.offsets ?? [:]]
         }
     }
 
-    func offset(_ topic: String, _ partition: String) -> UInt64 { places[topic]?.offset(of: partition) ?? 0 }
+    func offset(_ topic: String, _ partition: String) -> UInt64 { cursors[topic]?.offset(of: partition) ?? 0 }
 
     /// Advances to a node's cursor for one topic. Never moves back.
     mutating func advance(_ topic: String, to cursor: Offsets) {
-        places[topic, default: [:]].advance(to: cursor)
+        cursors[topic, default: [:]].advance(to: cursor)
     }
 
     /// Resets a table's position to the cursor from which the node resumes. Does nothing and returns false for a
@@ -66,8 +66,8 @@ struct Follower {
     /// delivered. The new node resends those versions once it has them.
     mutating func resume(_ topic: String, at cursor: Offsets) -> Bool {
         guard tables.contains(topic) else { return false }
-        places[topic] = [:]
-        places[topic]!.advance(to: cursor)
+        cursors[topic] = [:]
+        cursors[topic]!.advance(to: cursor)
         return true
     }
 
@@ -76,9 +76,9 @@ struct Follower {
     ///
     /// Also discards the positions of topics that were deleted at least `spread` ago, and returns those changes.
     mutating func topicEnded(_ topic: String, at now: Duration) -> [Movement] {
-        guard let place = places[topic] else { return [] }
+        guard let cursor = cursors[topic] else { return [] }
         endedTopics.removeAll { $0.topic == topic }
-        endedTopics.append((topic, now, Array(place.keys)))
+        endedTopics.append((topic, now, Array(cursor.keys)))
         let forgotten = endedTopics.prefix { now - $0.time >= Self.spread }
         endedTopics.removeFirst(forgotten.count)
         for (topic, _, partitions) in forgotten { forget(partitions, of: topic) }
@@ -86,8 +86,8 @@ struct Follower {
     }
 
     mutating func forget(_ partitions: [String], of topic: String) {
-        for partition in partitions { places[topic]?[partition] = nil }
-        if places[topic]?.isEmpty == true, topic != self.topic { places[topic] = nil }
+        for partition in partitions { cursors[topic]?[partition] = nil }
+        if cursors[topic]?.isEmpty == true, topic != self.topic { cursors[topic] = nil }
     }
 
     /// The result of checking a message that has arrived.
@@ -105,12 +105,12 @@ struct Follower {
         if event.revision != nil {
             // For rows, the node decides which version is current, so offsets are not compared.
             tables.insert(event.topic)
-            places[event.topic, default: [:]][event.partition] = event.offset
+            cursors[event.topic, default: [:]][event.partition] = event.offset
             return .new(gap: nil, isWanted: wants(event))
         }
         let seen = offset(event.topic, event.partition)
         guard event.offset > seen else { return .seen }
-        places[event.topic, default: [:]][event.partition] = event.offset
+        cursors[event.topic, default: [:]][event.partition] = event.offset
         var gap: Gap?
         if event.offset > seen + 1 {
             gap = Gap(
@@ -132,8 +132,8 @@ struct Follower {
         if !time.isNear(known.time) { known = Copies(time: time) }
         // If the start cursor covers another copy, the caller already received the message in an earlier subscription.
         let start = start[event.topic] ?? [:]
-        if known.places.contains(where: { $0.value <= start.offset(of: $0.key) }) { return true }
-        known.places[event.partition] = event.offset
+        if known.cursors.contains(where: { $0.value <= start.offset(of: $0.key) }) { return true }
+        known.cursors[event.partition] = event.offset
         copies[digest] = known
         recent[digest] = time
         return false
@@ -153,7 +153,7 @@ struct Follower {
 struct Copies {
     /// When the message was published.
     let time: Date
-    var places: Offsets = [:]
+    var cursors: Offsets = [:]
 }
 
 /// A bounded cache with one value per recent message, keyed by ``Event/repeatDigest``. Covers only messages with an id.

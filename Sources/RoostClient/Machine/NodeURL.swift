@@ -42,8 +42,8 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
         }
         let rest = parts[1].dropFirst(2)
         let authority = rest.prefix { $0 != "/" && $0 != "?" }
-        guard let place = Self.place(authority, defaultPort: Self.defaultPort(isSecure)) else { return nil }
-        (host, port) = place
+        guard let hostAndPort = Self.hostAndPort(authority, defaultPort: Self.defaultPort(isSecure)) else { return nil }
+        (host, port) = hostAndPort
         let target = rest[authority.endIndex...]
         var path = target.prefix { $0 != "?" }
         let query = target[path.endIndex...]
@@ -55,7 +55,7 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
         }
     }
 
-    private static func place(_ authority: Substring, defaultPort: UInt16) -> (String, UInt16)? {
+    private static func hostAndPort(_ authority: Substring, defaultPort: UInt16) -> (String, UInt16)? {
         var host = authority
         var port = defaultPort
         let end = authority.lastIndex(of: "]") ?? authority.startIndex

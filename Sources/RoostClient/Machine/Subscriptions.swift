@@ -316,7 +316,7 @@ struct Subscriptions {
             deferred.append(topic)
             return
         }
-        ask(topic, "subscribe", plan(topic, since: feed.group == nil ? earliestPlace(topic) : nil), .resume, &link)
+        ask(topic, "subscribe", plan(topic, since: feed.group == nil ? earliestCursor(topic) : nil), .resume, &link)
     }
 
     /// Sends a request about a feed. Its response is ignored if the feed has ended by then.
@@ -349,7 +349,7 @@ struct Subscriptions {
         switch (request.purpose, outcome) {
         case (.start(let id, _), .failure(let error)), (.locate(let id), .failure(let error)): remove(id, error, &link)
         case (.locate(let id), .success(let data)):
-            place(id, [topic: data?["heads"]?.offsets ?? [:]], data, &link)
+            setStart(id, [topic: data?["heads"]?.offsets ?? [:]], data, &link)
             if isStarted(topic) { resume(topic, &link) }
         case (.start(let id, let isShared), .success(let data)): started(id, topic, isShared: isShared, data, &link)
         case (.resume, .failure(let error)): resumeRefused(topic, error, &link)
@@ -363,13 +363,13 @@ struct Subscriptions {
         _ id: FollowerID, _ topic: String, isShared: Bool, _ data: JSONView?, _ link: inout Link
     ) {
         guard feeds[topic]?.followers.contains(id) == true else { return rewind(topic, &link) }
-        place(id, cursors(data, topic), data, &link)
+        setStart(id, cursors(data, topic), data, &link)
         guard isShared else { return delivering(topic, &link) }
         moved.insert(topic)
         resume(topic, &link)
     }
 
-    private mutating func place(
+    private mutating func setStart(
         _ id: FollowerID, _ cursors: [String: Offsets], _ data: JSONView?, _ link: inout Link
     ) {
         guard followers[id] != nil else { return }
@@ -513,20 +513,20 @@ struct Subscriptions {
 
     /// Returns the earliest position among a topic's followers. For a wildcard, returns one position per matching
     /// topic.
-    private func earliestPlace(_ filter: String) -> JSONValue {
+    private func earliestCursor(_ filter: String) -> JSONValue {
         let sharing = sharing(filter).compactMap { followers[$0] }
         func earliest(_ topic: String) -> Offsets {
-            let places = sharing.filter { topicMatches($0.topic, topic) }.map { $0.places[topic] ?? [:] }
+            let cursors = sharing.filter { topicMatches($0.topic, topic) }.map { $0.cursors[topic] ?? [:] }
             var earliest: Offsets = [:]
-            for partition in Set(places.flatMap(\.keys)) {
-                let offset = places.map { $0.offset(of: partition) }.min() ?? 0
+            for partition in Set(cursors.flatMap(\.keys)) {
+                let offset = cursors.map { $0.offset(of: partition) }.min() ?? 0
                 if offset > 0 { earliest[partition] = offset }
             }
             return earliest
         }
         return JSONValue { writer in
             guard isWildcard(filter) else { return writer.write(earliest(filter)) }
-            let topics = Set(sharing.flatMap(\.places.keys)).filter { topicMatches(filter, $0) }
+            let topics = Set(sharing.flatMap(\.cursors.keys)).filter { topicMatches(filter, $0) }
             writer.write(Dictionary(uniqueKeysWithValues: topics.map { ($0, earliest($0)) }))
         }
     }
@@ -535,8 +535,8 @@ struct Subscriptions {
     private mutating func forget(_ topic: String, _ error: RoostError, _ link: inout Link) -> Bool {
         var hasFound = false
         for id in sharing(topic) {
-            for (topic, place) in followers[id]?.places ?? [:] {
-                let partitions = place.keys.filter(error.message.contains).sorted()
+            for (topic, cursor) in followers[id]?.cursors ?? [:] {
+                let partitions = cursor.keys.filter(error.message.contains).sorted()
                 guard !partitions.isEmpty else { continue }
                 hasFound = true
                 followers[id]?.forget(partitions, of: topic)

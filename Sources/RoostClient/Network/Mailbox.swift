@@ -21,7 +21,7 @@ package final class Mailbox: Sendable {
         var isEnded = false
         var error: RoostError?
         /// The position of the reader, by topic and partition.
-        var places: [String: Offsets] = [:]
+        var cursors: [String: Offsets] = [:]
         var isRecovered = true
         var missed = 0
         var readers: [CheckedContinuation<Void, Never>] = []
@@ -41,7 +41,7 @@ package final class Mailbox: Sendable {
         self.proceed = proceed
     }
 
-    package var places: [String: Offsets] { state.withLock { $0.places } }
+    package var cursors: [String: Offsets] { state.withLock { $0.cursors } }
     var isRecovered: Bool { state.withLock { $0.isRecovered } }
     var missed: Int { state.withLock { $0.missed } }
 
@@ -55,7 +55,7 @@ package final class Mailbox: Sendable {
     /// pause.
     package func put(_ movement: Movement) -> Bool {
         let isApplied = state.withLock { state in
-            if state.waiting.isEmpty { state.places.apply(movement) }
+            if state.waiting.isEmpty { state.cursors.apply(movement) }
             return state.waiting.isEmpty
         }
         return !isApplied && put(.moved(movement), size: 0)
@@ -156,13 +156,13 @@ extension Mailbox.State {
         while let item = waiting.popFirst() {
             switch item {
             case .moved(let movement):
-                places.apply(movement)
+                cursors.apply(movement)
             case .event(let event):
                 byteCount -= event.json.view.range.count
-                if event.group == nil { places[event.topic, default: [:]][event.partition] = event.offset }
+                if event.group == nil { cursors[event.topic, default: [:]][event.partition] = event.offset }
                 return .event(event)
             case .gap(let gap):
-                if let last = gap.last { places.apply(.advanced([gap.topic: [gap.partition: last]])) }
+                if let last = gap.last { cursors.apply(.advanced([gap.topic: [gap.partition: last]])) }
                 return .gap(gap)
             }
         }
@@ -175,8 +175,8 @@ extension Mailbox.State {
 extension [String: Offsets] {
     package mutating func apply(_ movement: Movement) {
         switch movement {
-        case .advanced(let places):
-            for (topic, offsets) in places {
+        case .advanced(let cursors):
+            for (topic, offsets) in cursors {
                 self[topic, default: [:]].advance(to: offsets)
             }
         case .replaced(let topic, let offsets):

@@ -19,13 +19,13 @@ public struct Cursor: Sendable, Equatable, Codable, LosslessStringConvertible {
     }
 
     /// Creates a cursor from offsets by partition, or from offsets by topic for a wildcard.
-    init(_ places: [String: Offsets], of topic: String) {
+    init(_ cursors: [String: Offsets], of topic: String) {
         self.init(
             JSONValue { writer in
                 if isWildcard(topic) {
-                    writer.write(places)
+                    writer.write(cursors)
                 } else {
-                    writer.write(places[topic] ?? [:])
+                    writer.write(cursors[topic] ?? [:])
                 }
             })
     }
@@ -115,9 +115,9 @@ extension JSONWriter {
         endObject()
     }
 
-    mutating func write(_ places: [String: Offsets]) {
+    mutating func write(_ cursors: [String: Offsets]) {
         beginObject()
-        for (topic, offsets) in places.sorted(by: { $0.key < $1.key }) {
+        for (topic, offsets) in cursors.sorted(by: { $0.key < $1.key }) {
             key(topic)
             write(offsets)
         }

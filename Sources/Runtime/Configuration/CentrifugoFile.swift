@@ -48,7 +48,7 @@ struct CentrifugoFile {
         _ key: String, expected: String, _ read: (String) -> Value?
     ) throws(ConfigurationError) -> Value? {
         guard let text = text(key) else { return nil }
-        guard let value = read(text) else { throw .invalid(key: key, place: path, value: text, expected: expected) }
+        guard let value = read(text) else { throw .invalid(key: key, source: path, value: text, expected: expected) }
         return value
     }
 

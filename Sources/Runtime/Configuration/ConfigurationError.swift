@@ -1,9 +1,9 @@
 /// Why a configuration is refused. Every case names the key.
 package enum ConfigurationError: Error, Equatable, Sendable, CustomStringConvertible {
     /// A key that does not exist.
-    case unknownKey(String, place: String, nearest: String?)
+    case unknownKey(String, source: String, nearest: String?)
     /// A value that is not valid for the setting.
-    case invalid(key: String, place: String, value: String, expected: String)
+    case invalid(key: String, source: String, value: String, expected: String)
     /// The file cannot be read.
     case fileUnreadable(path: String, reason: String)
     /// The file is not valid YAML, or not structured as expected.
@@ -15,10 +15,10 @@ package enum ConfigurationError: Error, Equatable, Sendable, CustomStringConvert
 
     package var description: String {
         switch self {
-        case .unknownKey(let key, let place, let nearest):
-            "\(place): unknown key \"\(key)\"" + (nearest.map { "; did you mean \"\($0)\"?" } ?? "")
-        case .invalid(let key, let place, let value, let expected):
-            "\(place): \(key) is \"\(value)\", but must be \(expected)"
+        case .unknownKey(let key, let source, let nearest):
+            "\(source): unknown key \"\(key)\"" + (nearest.map { "; did you mean \"\($0)\"?" } ?? "")
+        case .invalid(let key, let source, let value, let expected):
+            "\(source): \(key) is \"\(value)\", but must be \(expected)"
         case .fileUnreadable(let path, let reason): "\(path): cannot be read: \(reason)"
         case .fileInvalid(let path, let reason): "\(path): \(reason)"
         case .unprotected(let key, let address, let missing):

@@ -105,7 +105,7 @@ extension NodeConfiguration {
             idle = try reader.seconds(.idleSeconds, in: times) ?? idle
             guard pong >= ping else {
                 throw .invalid(
-                    key: SettingKey.pongSeconds.rawValue, place: "the configuration",
+                    key: SettingKey.pongSeconds.rawValue, source: "the configuration",
                     value: "\(pong.components.seconds)",
                     expected: "at least the \(ping.components.seconds) of \(SettingKey.pingSeconds.rawValue)")
             }

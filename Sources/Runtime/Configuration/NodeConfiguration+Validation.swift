@@ -23,14 +23,14 @@ extension NodeConfiguration {
         }
         if clusterKeyFiles.count > Self.maximumClusterKeys {
             throw .invalid(
-                key: SettingKey.clusterKeyFile.rawValue, place: "the configuration",
+                key: SettingKey.clusterKeyFile.rawValue, source: "the configuration",
                 value: "\(clusterKeyFiles.count) files",
                 expected: "at most \(Self.maximumClusterKeys), the current key first")
         }
         if let anonymousRole, anonymousRole != AccessPolicy.admin, access.roles[anonymousRole] == nil {
             let known = ([AccessPolicy.admin] + access.roles.keys).sorted().joined(separator: ", ")
             throw .invalid(
-                key: SettingKey.anonymous.rawValue, place: "the configuration", value: anonymousRole,
+                key: SettingKey.anonymous.rawValue, source: "the configuration", value: anonymousRole,
                 expected: "a role: \(known)")
         }
         for (key, hostPort) in [(SettingKey.gossip, gossip), (.bus, bus)] where advertise == nil && hostPort.isWildcard
@@ -42,7 +42,7 @@ extension NodeConfiguration {
         for (key, hostPort) in [(SettingKey.listen, listen), (.tlsListen, tlsListen ?? listen)]
         where testEndpoints && !hostPort.isLoopback {
             throw .invalid(
-                key: key.rawValue, place: "the configuration", value: "\(hostPort)",
+                key: key.rawValue, source: "the configuration", value: "\(hostPort)",
                 expected: "a loopback address such as 127.0.0.1:6336, because test-endpoints is on")
         }
         if !isInsecureAllowed { try requireProtection() }

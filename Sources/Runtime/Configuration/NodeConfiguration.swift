@@ -214,20 +214,20 @@ package struct NodeConfiguration: Sendable {
         var roles = AccessPolicy.standard.roles
         for layer in layers.reversed() {
             for (role, actions) in layer.roles.sorted(by: { $0.key < $1.key }) {
-                roles[role] = try grants(of: role, actions, layer.place)
+                roles[role] = try grants(of: role, actions, layer.source)
             }
         }
         return roles
     }
 
     private static func grants(
-        of role: String, _ actions: [String: [String]], _ place: String
+        of role: String, _ actions: [String: [String]], _ source: String
     ) throws(ConfigurationError) -> [Grant] {
         var grants: [Grant] = []
         for (name, texts) in actions.sorted(by: { $0.key < $1.key }) {
             guard let action = AccessAction(rawValue: name) else {
                 let known = AccessAction.allCases.map(\.rawValue)
-                throw .unknownKey("roles.\(role).\(name)", place: place, nearest: nearest(to: name, in: known))
+                throw .unknownKey("roles.\(role).\(name)", source: source, nearest: nearest(to: name, in: known))
             }
             var filters: [TopicFilter] = []
             var personal: [PersonalFilter] = []
@@ -240,7 +240,7 @@ package struct NodeConfiguration: Sendable {
                     }
                 } catch {
                     throw .invalid(
-                        key: "roles.\(role).\(name)", place: place, value: text, expected: "a topic filter: \(error)")
+                        key: "roles.\(role).\(name)", source: source, value: text, expected: "a topic filter: \(error)")
                 }
             }
             grants.append(Grant([action], on: filters, personal: personal))
@@ -252,25 +252,25 @@ package struct NodeConfiguration: Sendable {
     private static func topicRules(_ layers: [SettingLayer]) throws(ConfigurationError) -> [TopicRule] {
         var rules: [TopicRule] = []
         for layer in layers {
-            for (text, settings) in layer.topics { rules.append(try topicRule(text, settings, layer.place)) }
+            for (text, settings) in layer.topics { rules.append(try topicRule(text, settings, layer.source)) }
         }
         return rules
     }
 
     private static func topicRule(
-        _ text: String, _ settings: [String: String], _ place: String
+        _ text: String, _ settings: [String: String], _ source: String
     ) throws(ConfigurationError) -> TopicRule {
         let known = [
             "create-on-use", "durability", "owner", "permission", "retention.bytes", "retention.messages",
             "retention.seconds",
         ]
-        let section = try SectionReader(settings, at: "\(SettingKey.topics).\(text)", in: place, keys: known)
+        let section = try SectionReader(settings, at: "\(SettingKey.topics).\(text)", in: source, keys: known)
         func limit(_ key: String) throws(ConfigurationError) -> UInt64? {
             try section.value(key, expected: "a whole number from 1") { UInt64($0).flatMap { $0 > 0 ? $0 : nil } }
         }
         let filter: TopicFilter
         do { filter = try TopicFilter(text) } catch {
-            throw .invalid(key: SettingKey.topics, place: place, value: text, expected: "a topic filter: \(error)")
+            throw .invalid(key: SettingKey.topics, source: source, value: text, expected: "a topic filter: \(error)")
         }
         var rule = TopicRule(filter)
         rule.isCreatedOnUse = try section.flag("create-on-use") ?? false

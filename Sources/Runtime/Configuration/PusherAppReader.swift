@@ -23,7 +23,7 @@ struct PusherAppReader {
         var apps: [PusherApp.Settings] = []
         for layer in layers {
             for (id, values) in layer.pusherApps {
-                let section = try SectionReader(values, at: "\(SettingKey.pusher).\(id)", in: layer.place, keys: keys)
+                let section = try SectionReader(values, at: "\(SettingKey.pusher).\(id)", in: layer.source, keys: keys)
                 let app = try PusherAppReader(id: id, section: section).app()
                 guard apps.count < appLimit else {
                     throw section.invalid("id", id, expected: "one of at most \(appLimit) apps")

@@ -2,14 +2,14 @@
 struct SectionReader {
     private let values: [String: String]
     private let path: String
-    private let place: String
+    private let source: String
 
     /// - Throws: an error if the entry has a setting that is not in `keys`.
-    init(_ values: [String: String], at path: String, in place: String, keys: [String]) throws(ConfigurationError) {
+    init(_ values: [String: String], at path: String, in source: String, keys: [String]) throws(ConfigurationError) {
         for key in values.keys.sorted() where !keys.contains(key) {
-            throw .unknownKey("\(path).\(key)", place: place, nearest: nearest(to: key, in: keys))
+            throw .unknownKey("\(path).\(key)", source: source, nearest: nearest(to: key, in: keys))
         }
-        (self.values, self.path, self.place) = (values, path, place)
+        (self.values, self.path, self.source) = (values, path, source)
     }
 
     subscript(key: String) -> String? { values[key] }
@@ -28,7 +28,7 @@ struct SectionReader {
     }
 
     func invalid(_ key: String, _ value: String, expected: String) -> ConfigurationError {
-        .invalid(key: "\(path).\(key)", place: place, value: value, expected: expected)
+        .invalid(key: "\(path).\(key)", source: source, value: value, expected: expected)
     }
 
     func missing(_ key: String, because reason: String) -> ConfigurationError {

@@ -3,7 +3,7 @@ import Yams
 /// The settings from one source: flags, the environment or a file.
 package struct SettingLayer: Sendable {
     /// The name of the source in error messages: `roost.yaml`, `the environment`, `the command line`.
-    package let place: String
+    package let source: String
     /// The values of each setting: one, or several for a list.
     package private(set) var values: [SettingKey: [String]]
     /// The roles in the file: role name → action → topic filters.
@@ -13,8 +13,8 @@ package struct SettingLayer: Sendable {
     /// The Pusher apps in file order.
     private(set) var pusherApps: [(id: String, settings: [String: String])] = []
 
-    package init(place: String, values: [SettingKey: [String]]) {
-        self.place = place
+    package init(source: String, values: [SettingKey: [String]]) {
+        self.source = source
         self.values = values
     }
 
@@ -26,7 +26,7 @@ package struct SettingLayer: Sendable {
     /// For each service, Kubernetes sets variables like `NAME_SERVICE_…` and `NAME_PORT…` in every container. They are
     /// ignored, because the service may be called `roost`.
     package init(environment: [String: String]) throws(ConfigurationError) {
-        self.init(place: "the environment", values: [:])
+        self.init(source: "the environment", values: [:])
         let keys = Dictionary(uniqueKeysWithValues: SettingKey.allCases.map { ($0.variable, $0) })
         for (name, value) in environment.sorted(by: { $0.key < $1.key }) where name.hasPrefix("ROOST_") {
             if let key = keys[name] {
@@ -35,13 +35,13 @@ package struct SettingLayer: Sendable {
             }
             if Self.clientVariables.contains(name) || name.hasPrefix("ROOST_SERVICE_") { continue }
             if name == "ROOST_PORT" || name.hasPrefix("ROOST_PORT_") { continue }
-            throw .unknownKey(name, place: place, nearest: nearest(to: name, in: keys.keys.sorted()))
+            throw .unknownKey(name, source: source, nearest: nearest(to: name, in: keys.keys.sorted()))
         }
     }
 
     /// Reads the text of a file.
     package init(yaml text: String, path: String) throws(ConfigurationError) {
-        self.init(place: path, values: [:])
+        self.init(source: path, values: [:])
         let node: Yams.Node?
         do {
             node = try Yams.compose(yaml: text)
@@ -57,7 +57,7 @@ package struct SettingLayer: Sendable {
 
     private mutating func read(_ mapping: Yams.Node.Mapping, under section: String?) throws(ConfigurationError) {
         for (name, value) in mapping {
-            guard let name = name.string else { throw .fileInvalid(path: place, reason: "a key is not a text") }
+            guard let name = name.string else { throw .fileInvalid(path: source, reason: "a key is not a text") }
             let path = section.map { "\($0).\(name)" } ?? name
             if path == SettingKey.roles {
                 try readRoles(value)
@@ -73,7 +73,7 @@ package struct SettingLayer: Sendable {
                 let known =
                     SettingKey.allCases.map(\.rawValue) + [SettingKey.roles, SettingKey.topics, SettingKey.pusher]
                     + Self.sections.sorted()
-                throw .unknownKey(path, place: place, nearest: nearest(to: path, in: known))
+                throw .unknownKey(path, source: source, nearest: nearest(to: path, in: known))
             }
         }
     }
@@ -83,12 +83,12 @@ package struct SettingLayer: Sendable {
 
     private mutating func readRoles(_ node: Yams.Node) throws(ConfigurationError) {
         guard let mapping = node.mapping else {
-            throw .fileInvalid(path: place, reason: "roles must be a mapping of role names to what they grant")
+            throw .fileInvalid(path: source, reason: "roles must be a mapping of role names to what they grant")
         }
         for (name, grants) in mapping {
             guard let role = name.string, let actions = grants.mapping else {
                 throw .fileInvalid(
-                    path: place, reason: "roles.\(name.string ?? "?") must be a mapping of actions to filters")
+                    path: source, reason: "roles.\(name.string ?? "?") must be a mapping of actions to filters")
             }
             var filters: [String: [String]] = [:]
             for (action, value) in actions {
@@ -104,13 +104,13 @@ package struct SettingLayer: Sendable {
         _ node: Yams.Node, of section: String, namedBy names: String, lists: Set<String> = []
     ) throws(ConfigurationError) -> [(String, [String: String])] {
         guard let mapping = node.mapping else {
-            throw .fileInvalid(path: place, reason: "\(section) must be a mapping of \(names) to settings")
+            throw .fileInvalid(path: source, reason: "\(section) must be a mapping of \(names) to settings")
         }
         var entries: [(String, [String: String])] = []
         for (name, value) in mapping {
             let path = "\(section).\(name.string ?? "?")"
             guard let name = name.string, let given = value.mapping else {
-                throw .fileInvalid(path: place, reason: "\(path) must be a mapping of settings to values")
+                throw .fileInvalid(path: source, reason: "\(path) must be a mapping of settings to values")
             }
             var settings: [String: String] = [:]
             for (outer, value) in given {
@@ -130,12 +130,12 @@ package struct SettingLayer: Sendable {
         if let text = node.scalar?.string { return [text] }
         guard isList, let sequence = node.sequence else {
             throw .fileInvalid(
-                path: place, reason: "\(path) must be \(isList ? "a text or a list of texts" : "one value")")
+                path: source, reason: "\(path) must be \(isList ? "a text or a list of texts" : "one value")")
         }
         var texts: [String] = []
         for element in sequence {
             guard let text = element.scalar?.string else {
-                throw .fileInvalid(path: place, reason: "\(path) must be a list of texts")
+                throw .fileInvalid(path: source, reason: "\(path) must be a list of texts")
             }
             texts.append(text)
         }

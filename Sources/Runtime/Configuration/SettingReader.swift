@@ -6,9 +6,9 @@ struct SettingReader {
     let layers: [SettingLayer]
 
     /// The values of a setting, and the source they come from.
-    func values(_ key: SettingKey) -> (texts: [String], place: String)? {
+    func values(_ key: SettingKey) -> (texts: [String], source: String)? {
         for layer in layers {
-            if let texts = layer.values[key] { return (texts, layer.place) }
+            if let texts = layer.values[key] { return (texts, layer.source) }
         }
         return nil
     }
@@ -21,9 +21,9 @@ struct SettingReader {
     func value<Value>(
         _ key: SettingKey, expected: String, _ read: (String) -> Value?
     ) throws(ConfigurationError) -> Value? {
-        guard let (texts, place) = values(key), let text = texts.first else { return nil }
+        guard let (texts, source) = values(key), let text = texts.first else { return nil }
         guard let value = read(text) else {
-            throw .invalid(key: key.rawValue, place: place, value: text, expected: expected)
+            throw .invalid(key: key.rawValue, source: source, value: text, expected: expected)
         }
         return value
     }
@@ -47,12 +47,12 @@ struct SettingReader {
     }
 
     func blocks(_ key: SettingKey) throws(ConfigurationError) -> [AddressBlock]? {
-        guard let (texts, place) = values(key) else { return nil }
+        guard let (texts, source) = values(key) else { return nil }
         var blocks: [AddressBlock] = []
         for text in texts {
             guard let block = AddressBlock(text) else {
                 throw .invalid(
-                    key: key.rawValue, place: place, value: text,
+                    key: key.rawValue, source: source, value: text,
                     expected: "IP addresses, or blocks of them such as 10.0.0.0/8")
             }
             blocks.append(block)
@@ -71,11 +71,11 @@ struct SettingReader {
     }
 
     func hostPorts(_ key: SettingKey) throws(ConfigurationError) -> [HostPort] {
-        guard let (texts, place) = values(key) else { return [] }
+        guard let (texts, source) = values(key) else { return [] }
         var hostPorts: [HostPort] = []
         for text in texts {
             guard let hostPort = HostPort(text), hostPort.port > 0 else {
-                throw .invalid(key: key.rawValue, place: place, value: text, expected: Self.expectedHostPort)
+                throw .invalid(key: key.rawValue, source: source, value: text, expected: Self.expectedHostPort)
             }
             hostPorts.append(hostPort)
         }

@@ -13,17 +13,19 @@ enum SetAside {
 
     /// Moves the files and returns the path of the folder.
     static func perform(in directory: String, _ identity: IdentityFile) throws(StorageError) -> String {
-        let place = "\(directory)/\(folder(of: identity))"
-        if mkdir(place, 0o700) != 0, errno != EEXIST { throw .system("cannot create \(place)") }
+        let destination = "\(directory)/\(folder(of: identity))"
+        if mkdir(destination, 0o700) != 0, errno != EEXIST { throw .system("cannot create \(destination)") }
         let names = try DirectoryStorage(path: directory).list().filter {
             $0.hasSuffix(".roost") && $0 != Log.reserveFileName
         }
         let last = IdentityFile.fileName
         for name in names.filter({ $0 != last }) + names.filter({ $0 == last }) {
-            guard rename("\(directory)/\(name)", "\(place)/\(name)") == 0 else { throw .system("cannot move \(name)") }
+            guard rename("\(directory)/\(name)", "\(destination)/\(name)") == 0 else {
+                throw .system("cannot move \(name)")
+            }
         }
-        try DirectoryStorage(path: place).syncDirectory()
+        try DirectoryStorage(path: destination).syncDirectory()
         try DirectoryStorage(path: directory).syncDirectory()
-        return place
+        return destination
     }
 }

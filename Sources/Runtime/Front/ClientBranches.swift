@@ -12,16 +12,16 @@ struct ClientBranches {
     /// Adds a branch.
     mutating func insert(_ branch: BranchID, _ form: BranchForm, as connection: ConnectionID) {
         precondition(entries.count < BranchID.limit, "too many branches")
-        let place = position(of: branch)
-        precondition(place == entries.count || entries[place].branch != branch, "branch numbers are unique")
-        entries.insert((branch, connection, form), at: place)
+        let branchIndex = position(of: branch)
+        precondition(branchIndex == entries.count || entries[branchIndex].branch != branch, "branch numbers are unique")
+        entries.insert((branch, connection, form), at: branchIndex)
     }
 
     /// Removes a branch and returns its session.
     mutating func remove(_ branch: BranchID) -> ConnectionID? {
-        let place = position(of: branch)
-        guard place < entries.count, entries[place].branch == branch else { return nil }
-        return entries.remove(at: place).connection
+        let branchIndex = position(of: branch)
+        guard branchIndex < entries.count, entries[branchIndex].branch == branch else { return nil }
+        return entries.remove(at: branchIndex).connection
     }
 
     func connection(of branch: BranchID) -> ConnectionID? { entry(of: branch)?.connection }
@@ -29,8 +29,8 @@ struct ClientBranches {
     func form(of branch: BranchID) -> BranchForm? { entry(of: branch)?.form }
 
     private func entry(of branch: BranchID) -> (branch: BranchID, connection: ConnectionID, form: BranchForm)? {
-        let place = position(of: branch)
-        return place < entries.count && entries[place].branch == branch ? entries[place] : nil
+        let branchIndex = position(of: branch)
+        return branchIndex < entries.count && entries[branchIndex].branch == branch ? entries[branchIndex] : nil
     }
 
     /// The index of the first entry that is not less than `branch` (binary search).

@@ -90,8 +90,8 @@ extension FrontLoop {
     }
 
     /// The clients in a range of connection indexes that match the search.
-    private func clients(_ places: Range<Int>, _ search: ConnectionSearch) -> [ClientConnection] {
-        places.compactMap { index in
+    private func clients(_ indexes: Range<Int>, _ search: ConnectionSearch) -> [ClientConnection] {
+        indexes.compactMap { index in
             guard case .client(let client) = owners[index], client.stage == .open,
                 search.address == nil || search.address == client.address,
                 search.user == nil || search.user == client.connection.flatMap({ load(of: $0, branches: [])?.user })

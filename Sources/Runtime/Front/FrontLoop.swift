@@ -101,7 +101,7 @@ package final class FrontLoop {
         compressor = FrameCompressor(threshold: settings.compressionThreshold)
         ledger = start.ledger
         shard = Shard(
-            settings: shardSettings, access: access, ledger: ledger, place: start.place, topics: start.topics,
+            settings: shardSettings, access: access, ledger: ledger, location: start.location, topics: start.topics,
             heads: start.heads,
             deliveredThrough: start.deliveredThrough)
         sessionPrefix = SessionName.text(ofPrefix: .random(in: SessionName.prefixes))

@@ -6,8 +6,8 @@ package struct Tally<Reason: CaseIterable & Equatable & RawRepresentable<String>
 
     /// The number of events with this reason.
     package subscript(reason: Reason) -> UInt64 {
-        get { counts[Self.place(reason)] }
-        set { counts[Self.place(reason)] = newValue }
+        get { counts[Self.index(reason)] }
+        set { counts[Self.index(reason)] = newValue }
     }
 
     /// Adds the counts of another tally.
@@ -20,11 +20,11 @@ package struct Tally<Reason: CaseIterable & Equatable & RawRepresentable<String>
         zip(Reason.allCases, counts).map { Metric.Sample(Double($1), labels: [.init("reason", $0.rawValue)]) }
     }
 
-    private static func place(_ reason: Reason) -> Int {
-        var place = 0
+    private static func index(_ reason: Reason) -> Int {
+        var index = 0
         for each in Reason.allCases {
-            if each == reason { return place }
-            place += 1
+            if each == reason { return index }
+            index += 1
         }
         preconditionFailure("allCases contains every reason")
     }

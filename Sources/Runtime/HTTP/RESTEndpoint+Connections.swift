@@ -14,24 +14,24 @@ extension RESTEndpoint {
         let principal = try principal(request).get()
         let ports = fronts.values.sorted { $0.index < $1.index }
         if let refusal = await ports[0].refusalOfMonitoring(to: principal) { throw refusal }
-        var (search, place) = try connectionSearch(request)
+        var (search, position) = try connectionSearch(request)
         if let order = search.order {
             let found = await firstConnections(search, by: order, of: ports)
             return .success { $0.connections(found, next: nil) }
         }
         var found: [ConnectionDescription] = []
-        while place.loop < ports.count {
-            let page = await ports[place.loop].connections(from: place.connection.index, search)
+        while position.loop < ports.count {
+            let page = await ports[position.loop].connections(from: position.connection.index, search)
             found += page.connections
             search.limit -= page.connections.count
             let isOver = page.next == nil
             let next = ConnectionID(index: page.next ?? 0, generation: 0)
-            place = ConnectionNumber(loop: isOver ? place.loop + 1 : place.loop, connection: next)
+            position = ConnectionNumber(loop: isOver ? position.loop + 1 : position.loop, connection: next)
             // The loop stopped at the result limit or at its scan limit. Return the matches so far, even if the page is
             // short. The client can continue from `next`.
             if !isOver { break }
         }
-        let next = place.loop < ports.count ? place.description : nil
+        let next = position.loop < ports.count ? position.description : nil
         return .success { $0.connections(found, next: next) }
     }
 
@@ -41,12 +41,12 @@ extension RESTEndpoint {
     ) async -> [ConnectionDescription] {
         var found: [ConnectionDescription] = []
         for port in ports {
-            var place: UInt32? = 0
-            while let from = place {
+            var position: UInt32? = 0
+            while let from = position {
                 let page = await port.connections(from: from, search)
                 found = Array(
                     (found + page.connections).sorted { $0.measure(order) > $1.measure(order) }.prefix(search.limit))
-                place = page.next
+                position = page.next
             }
         }
         return found
@@ -74,10 +74,10 @@ extension RESTEndpoint {
         guard let text = request.query("from") else {
             return (search, ConnectionNumber(loop: 0, connection: ConnectionID(index: 0, generation: 0)))
         }
-        guard let place = ConnectionNumber(text) else {
+        guard let position = ConnectionNumber(text) else {
             throw .invalidMessage("\"from\" must be the \"next\" of the previous response")
         }
-        return (search, place)
+        return (search, position)
     }
 
     func disconnect(_ request: Request, _ context: RoostContext) async throws -> Response {
@@ -110,10 +110,10 @@ extension RESTEndpoint {
         try await authorizeDisconnecting(user, request, context)
         var count = 0
         for port in fronts.values {
-            var place: UInt32? = 0
-            while let from = place {
+            var position: UInt32? = 0
+            while let from = position {
                 let ended = await port.disconnect(user: user, from: from)
-                (count, place) = (count + ended.count, ended.next)
+                (count, position) = (count + ended.count, ended.next)
             }
         }
         if count > 0 {

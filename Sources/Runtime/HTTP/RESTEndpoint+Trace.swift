@@ -79,15 +79,15 @@ extension RESTEndpoint {
 
 extension JSONWriter {
     fileprivate mutating func event(_ event: TraceEvent) {
-        let place = event.client?.place
+        let location = event.client?.location
         beginObject()
         for (name, text): (StaticString, String?) in [
             ("type", event.kind.rawValue), ("time", text(of: event.time)),
             ("node", event.node.isEmpty ? nil : event.node),
             ("topic", event.topic?.text), ("id", event.message.map { MessageIdentifier.text($0.origin, $0.time) }),
             ("user", event.client?.user), ("session", event.client.flatMap { $0.session.isEmpty ? nil : $0.session }),
-            ("connection", place.map { ConnectionNumber(loop: $0.loop, connection: $0.connection).description }),
-            ("protocol", place?.dialect), ("outcome", event.outcome?.rawValue),
+            ("connection", location.map { ConnectionNumber(loop: $0.loop, connection: $0.connection).description }),
+            ("protocol", location?.dialect), ("outcome", event.outcome?.rawValue),
             ("reason", event.reason.isEmpty ? nil : event.reason), ("since", event.since.map { text(of: $0) }),
         ] {
             guard let text else { continue }

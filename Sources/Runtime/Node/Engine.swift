@@ -139,11 +139,11 @@ package final class Engine: Sendable {
         let (opened, recovered) = try Log.open(storage, settings: settings.log, at: settings.clock().wall)
         report(recovered, logger: logger)
         guard let departure = recovered.registry.departed[run.node] else { return (storage, run, opened, recovered) }
-        let place = try SetAside.perform(in: settings.directory, run)
+        let folder = try SetAside.perform(in: settings.directory, run)
         let empty = try DirectoryStorage(path: settings.directory)
         let next = try IdentityFile.beginRun(in: empty, at: settings.clock().wall, random: &random)
         let (log, nothing) = try Log.open(empty, settings: settings.log, at: settings.clock().wall)
-        report(departure, of: run.node, now: next.node, place, logger: logger)
+        report(departure, of: run.node, now: next.node, folder, logger: logger)
         return (empty, next, log, nothing)
     }
 
@@ -245,13 +245,13 @@ package final class Engine: Sendable {
     }
 
     private static func report(
-        _ departure: Registry.Departure, of former: NodeID, now node: NodeID, _ place: String, logger: Logger
+        _ departure: Registry.Departure, of former: NodeID, now node: NodeID, _ folder: String, logger: Logger
     ) {
         logger.warning(
             "this node was removed from its cluster: its old data is set aside, and it starts empty with a new id",
             metadata: [
                 "former": "\(former)", "node": "\(node)", "removed-by": "\(departure.stamp.origin.node)",
-                "user": "\(departure.record.user)", "set-aside": "\(place)",
+                "user": "\(departure.record.user)", "set-aside": "\(folder)",
             ])
     }
 
@@ -259,7 +259,7 @@ package final class Engine: Sendable {
         logger.info(
             "log opened", metadata: ["records": "\(recovered.records)", "sequence": "\(recovered.lastSequence)"])
         if let cut = recovered.truncated {
-            logger.notice("removed an incomplete write from the end of the log", metadata: ["place": "\(cut)"])
+            logger.notice("removed an incomplete write from the end of the log", metadata: ["location": "\(cut)"])
         }
         for file in recovered.damagedFiles {
             logger.error("skipped a checkpoint that could not be read", metadata: ["file": "\(file)"])

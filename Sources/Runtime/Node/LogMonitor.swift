@@ -65,7 +65,7 @@ final class LogMonitor: Sendable {
             for hole in found.holes {
                 logger.error(
                     "a part of the log is damaged: the node does not serve it, and requests its records from peers",
-                    metadata: ["place": "\(hole)"])
+                    metadata: ["location": "\(hole)"])
             }
             control?.post(.damaged(found.wanted))
         case .repaired(let repaired):

@@ -117,8 +117,9 @@ package enum Node {
                 "none of the nodes in \"join\" has answered yet; the node keeps trying",
                 metadata: ["join": "\(configuration.join.map(\.description).joined(separator: ","))"])
         }
-        let places = zip(["listen", "tls-listen"], listeners).map { "\($0)=\($1.hostPort)" }.joined(separator: " ")
-        FileHandle.standardOutput.write(Data("ready node=\(configuration.nodeName) \(places)\n".utf8))
+        let listenAddresses = zip(["listen", "tls-listen"], listeners).map { "\($0)=\($1.hostPort)" }.joined(
+            separator: " ")
+        FileHandle.standardOutput.write(Data("ready node=\(configuration.nodeName) \(listenAddresses)\n".utf8))
 
         let reload = Reload(
             started: configuration, reread: reread, front: front, services: engine,
@@ -243,8 +244,9 @@ package enum Node {
     /// An error at startup, with advice for the operator where possible.
     private static func explained(_ error: any Error, _ configuration: NodeConfiguration) -> String {
         if let error = error as? IOError, error.errnoCode == EADDRINUSE {
-            let place = configuration.tlsListen.map { "\(configuration.listen) or \($0)" } ?? "\(configuration.listen)"
-            return "\(place) is in use by another process: choose another address with --listen"
+            let listenAddress =
+                configuration.tlsListen.map { "\(configuration.listen) or \($0)" } ?? "\(configuration.listen)"
+            return "\(listenAddress) is in use by another process: choose another address with --listen"
         }
         if let error = error as? BusError { return "\(error) (choose another address with --bus)" }
         if error is StorageError || error is LogError {

@@ -138,18 +138,18 @@ package struct NodeIdentity: Sendable, Equatable {
 /// `deliveredThrough`.
 package struct LoopStart {
     package let ledger: any Ledger
-    package let place: ShardLocation
+    package let location: ShardLocation
     package let topics: [TopicDefinition]
     package let heads: [TopicName: Cursor]
     package let deliveredThrough: UInt64
 
     package init(
-        ledger: any Ledger, place: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [],
+        ledger: any Ledger, location: ShardLocation = ShardLocation(), topics: [TopicDefinition] = [],
         heads: [TopicName: Cursor] = [:],
         deliveredThrough: UInt64 = 0
     ) {
         self.ledger = ledger
-        self.place = place
+        self.location = location
         self.topics = topics
         self.heads = heads
         self.deliveredThrough = deliveredThrough

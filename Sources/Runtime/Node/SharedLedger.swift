@@ -126,7 +126,7 @@ package final class SharedLedger: Sendable {
             for topic in topics { heads[topic.name] = state.sequencer.heads(of: topic.name) }
             return LoopStart(
                 ledger: LoopLedger(shared: self, loop: loop),
-                place: ShardLocation(origin: origin, loop: loop, loops: loops, restart: restart),
+                location: ShardLocation(origin: origin, loop: loop, loops: loops, restart: restart),
                 topics: topics, heads: heads, deliveredThrough: state.sequencer.sequence)
         }
     }
@@ -303,8 +303,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
 
     package var registry: Registry { shared.read { $0.registry } }
 
-    package func highWatermark(of place: MemoryPartition) -> UInt64? {
-        shared.read { $0.highWatermark(of: place.topic, place.partition) }
+    package func highWatermark(of memoryPartition: MemoryPartition) -> UInt64? {
+        shared.read { $0.highWatermark(of: memoryPartition.topic, memoryPartition.partition) }
     }
 
     package func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {

@@ -16,7 +16,7 @@ struct ColumnFinder {
     private let query: Query
     private let mustStop: () -> Bool
     /// The index of the topic for each table in the statement.
-    private let places: [Int?]
+    private let indexes: [Int?]
     /// The columns that the statement uses, by topic.
     private var named: [[(name: String, column: TopicColumn)]]
     /// Names that do not occur in recent messages.
@@ -36,7 +36,7 @@ struct ColumnFinder {
         named = Array(repeating: [], count: tables.count)
         var numbers: [String: Int] = [:]
         for (number, table) in tables.enumerated() { numbers[table.definition.name.text] = number }
-        places = statement.tables.map { numbers[$0.name] }
+        indexes = statement.tables.map { numbers[$0.name] }
         for reference in statement.references where !TopicColumn.isCommon(reference.path) {
             if try !add(reference, isMissing: false) { missing.append(reference) }
         }
@@ -54,7 +54,7 @@ struct ColumnFinder {
     }
 
     private func owners(of reference: SQLStatement.Reference) -> [Int] {
-        Set(reference.tables.compactMap { places[$0] }).sorted()
+        Set(reference.tables.compactMap { indexes[$0] }).sorted()
     }
 
     /// Adds a column to the topics that have the field. Returns false if the field was not found.

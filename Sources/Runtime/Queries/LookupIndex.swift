@@ -26,17 +26,17 @@ struct LookupIndex {
         }
         nexts = Array(repeating: -1, count: rows.count)
         // Backwards, so that rows with the same hash keep their order.
-        for place in rows.indices.reversed() {
-            guard let hash = hashes[place] else { continue }
-            nexts[place] = firsts[hash] ?? -1
-            firsts[hash] = Int32(place)
+        for rowIndex in rows.indices.reversed() {
+            guard let hash = hashes[rowIndex] else { continue }
+            nexts[rowIndex] = firsts[hash] ?? -1
+            firsts[hash] = Int32(rowIndex)
         }
     }
 
     /// The index of the first row that may have the value; −1 for none.
     func first(_ hash: Int?) -> Int32 { hash.flatMap { firsts[$0] } ?? -1 }
 
-    func next(_ place: Int32) -> Int32 { nexts[Int(place)] }
+    func next(_ rowIndex: Int32) -> Int32 { nexts[Int(rowIndex)] }
 
-    func row(_ place: Int32) -> MessageRow { rows[Int(place)] }
+    func row(_ rowIndex: Int32) -> MessageRow { rows[Int(rowIndex)] }
 }

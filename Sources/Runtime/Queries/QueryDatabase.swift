@@ -251,41 +251,43 @@ final class QueryCursor {
             guard values.count == count else {
                 throw wrong("the query has \(count) parameters, but \(values.count) values are given")
             }
-            for (place, value) in values.enumerated() { bind(value, CInt(place + 1)) }
+            for (parameterIndex, value) in values.enumerated() { bind(value, CInt(parameterIndex + 1)) }
         case .named(let pairs):
             var values: [String: QueryValue] = [:]
             for (name, value) in pairs { values[name] = value }
-            for place in 1..<CInt(count + 1) {
-                guard let pointer = sqlite3_bind_parameter_name(statement, place) else {
+            for parameterIndex in 1..<CInt(count + 1) {
+                guard let pointer = sqlite3_bind_parameter_name(statement, parameterIndex) else {
                     throw wrong("the query has a \"?\" without a name, but the values have names")
                 }
                 let name = String(String(cString: pointer).dropFirst())
                 guard let value = values[name] else {
                     throw wrong("the query's parameter \"\(name)\" has no value")
                 }
-                bind(value, place)
+                bind(value, parameterIndex)
             }
         }
     }
 
-    private func bind(_ value: QueryValue, _ place: CInt) {
+    private func bind(_ value: QueryValue, _ parameterIndex: CInt) {
         switch value {
-        case .null: sqlite3_bind_null(statement, place)
-        case .bool(let bool): sqlite3_bind_int64(statement, place, bool ? 1 : 0)
-        case .integer(let integer): sqlite3_bind_int64(statement, place, integer)
-        case .real(let real): sqlite3_bind_double(statement, place, real)
-        case .text(let text): bind(Array(text.utf8), place)
-        case .json(let bytes): bind(bytes, place)
+        case .null: sqlite3_bind_null(statement, parameterIndex)
+        case .bool(let bool): sqlite3_bind_int64(statement, parameterIndex, bool ? 1 : 0)
+        case .integer(let integer): sqlite3_bind_int64(statement, parameterIndex, integer)
+        case .real(let real): sqlite3_bind_double(statement, parameterIndex, real)
+        case .text(let text): bind(Array(text.utf8), parameterIndex)
+        case .json(let bytes): bind(bytes, parameterIndex)
         case .blob(let bytes):
-            _ = bytes.withUnsafeBytes { roost_sqlite_bind_blob(statement, place, $0.baseAddress, CInt($0.count)) }
+            _ = bytes.withUnsafeBytes {
+                roost_sqlite_bind_blob(statement, parameterIndex, $0.baseAddress, CInt($0.count))
+            }
         }
     }
 
-    private func bind(_ text: [UInt8], _ place: CInt) {
+    private func bind(_ text: [UInt8], _ parameterIndex: CInt) {
         // Add one byte, so that even an empty string has a non-nil base address.
         _ = (text + [0]).withUnsafeBytes { buffer in
             buffer.withMemoryRebound(to: CChar.self) {
-                roost_sqlite_bind_text(statement, place, $0.baseAddress, CInt(text.count))
+                roost_sqlite_bind_text(statement, parameterIndex, $0.baseAddress, CInt(text.count))
             }
         }
     }

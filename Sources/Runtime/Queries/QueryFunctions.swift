@@ -81,7 +81,7 @@ enum QueryFunctions {
             guard let whole = text(arguments[0]), let part = text(arguments[1]) else {
                 return sqlite3_result_error_nomem(context)
             }
-            return sqlite3_result_int64(context, Int64(place(of: part, in: whole)))
+            return sqlite3_result_int64(context, Int64(byteIndex(of: part, in: whole)))
         }
         let whole = sqlite3_value_blob(arguments[0])?.assumingMemoryBound(to: UInt8.self)
         let part = sqlite3_value_blob(arguments[1])?.assumingMemoryBound(to: UInt8.self)
@@ -93,7 +93,7 @@ enum QueryFunctions {
     }
 
     /// The character index at which `part` first occurs, counted from 1; 0 if it does not occur.
-    private static func place(of part: UnsafeBufferPointer<UInt8>, in whole: UnsafeBufferPointer<UInt8>) -> Int {
+    private static func byteIndex(of part: UnsafeBufferPointer<UInt8>, in whole: UnsafeBufferPointer<UInt8>) -> Int {
         guard let first = part.first else { return 1 }
         // If `part` starts with a UTF-8 continuation byte, it can match only at the start of `whole`.
         if isContinuation(first) { return whole.starts(with: part) ? 1 : 0 }
@@ -276,9 +276,9 @@ struct TextPattern {
     /// - Parameter mayContinue: called regularly with the work since the last call. If it returns false, the result is
     ///   nil.
     func matches(_ text: UnsafeBufferPointer<UInt8>, mayContinue: (Int) -> Bool) -> Bool? {
-        var (place, position) = (0, 0)
+        var (byteIndex, position) = (0, 0)
         /// The position after the last `%` in the pattern, and the position in the text from which to try again.
-        var retry: (place: Int, position: Int)?
+        var retry: (byteIndex: Int, position: Int)?
         var steps = 0
         while true {
             steps += 1
@@ -286,21 +286,21 @@ struct TextPattern {
                 steps = 0
                 guard mayContinue(1 << 15) else { return nil }
             }
-            var (nextPlace, nextPosition) = (place, position)
+            var (nextPlace, nextPosition) = (byteIndex, position)
             let part = part(&nextPlace)
             if case .many = part {
                 retry = (nextPlace, position)
-                place = nextPlace
+                byteIndex = nextPlace
                 continue
             }
             let character = Self.character(text, &nextPosition)
             if case .end = part, character == nil { return true }
             if let character, fits(character, part, &nextPlace, &steps) {
-                (place, position) = (nextPlace, nextPosition)
+                (byteIndex, position) = (nextPlace, nextPosition)
                 continue
             }
             guard var last = retry, Self.character(text, &last.position) != nil else { return false }
-            if let next = letter(at: last.place) {
+            if let next = letter(at: last.byteIndex) {
                 let start = last.position
                 while last.position < text.count, text[last.position] != 0, letter(text[last.position]) != next {
                     last.position += 1
@@ -308,14 +308,14 @@ struct TextPattern {
                 steps += (last.position - start) / 16
             }
             retry = last
-            (place, position) = last
+            (byteIndex, position) = last
         }
     }
 
     /// The ASCII character at this position of the pattern, folded for comparison; nil if it is a wildcard or another
     /// character.
-    private func letter(at place: Int) -> UInt8? {
-        var end = place
+    private func letter(at byteIndex: Int) -> UInt8? {
+        var end = byteIndex
         guard case .character(let character) = part(&end), character < 0x80 else { return nil }
         return letter(UInt8(character))
     }
@@ -325,9 +325,11 @@ struct TextPattern {
         style == .like && byte >= 0x41 && byte <= 0x5A ? byte | 0x20 : byte
     }
 
-    private func part(_ place: inout Int) -> Part {
-        guard let character = Self.character(pattern, &place) else { return .end }
-        if let escape, character == escape { return Self.character(pattern, &place).map { .character($0) } ?? .none }
+    private func part(_ byteIndex: inout Int) -> Part {
+        guard let character = Self.character(pattern, &byteIndex) else { return .end }
+        if let escape, character == escape {
+            return Self.character(pattern, &byteIndex).map { .character($0) } ?? .none
+        }
         switch (style, character) {
         case (.like, 0x25), (.glob, 0x2A): return .many
         case (.like, 0x5F), (.glob, 0x3F): return .one
@@ -336,15 +338,15 @@ struct TextPattern {
         }
     }
 
-    private func fits(_ character: UInt32, _ part: Part, _ place: inout Int, _ steps: inout Int) -> Bool {
+    private func fits(_ character: UInt32, _ part: Part, _ byteIndex: inout Int, _ steps: inout Int) -> Bool {
         switch part {
         case .one: return true
         case .character(let expected):
             return character == expected || style == .like && Self.folded(character) == Self.folded(expected)
         case .set:
-            let start = place
-            defer { steps += (place - start) / 4 }
-            return isInSet(character, &place)
+            let start = byteIndex
+            defer { steps += (byteIndex - start) / 4 }
+            return isInSet(character, &byteIndex)
         case .end, .many, .none: return false
         }
     }
@@ -353,29 +355,29 @@ struct TextPattern {
         (0x41...0x5A).contains(character) ? character | 0x20 : character
     }
 
-    /// Whether the character is in the `[…]` set at `place`. Supports ranges such as `a-z` and negation with `^`. A set
+    /// Whether the character is in the `[…]` set at `byteIndex`. Supports ranges such as `a-z` and negation with `^`. A set
     /// without a closing `]` matches nothing.
-    private func isInSet(_ character: UInt32, _ place: inout Int) -> Bool {
-        var next = Self.character(pattern, &place)
+    private func isInSet(_ character: UInt32, _ byteIndex: inout Int) -> Bool {
+        var next = Self.character(pattern, &byteIndex)
         let isInverted = next == 0x5E
-        if isInverted { next = Self.character(pattern, &place) }
+        if isInverted { next = Self.character(pattern, &byteIndex) }
         var isFound = false
         var last: UInt32?
         if next == 0x5D {
             isFound = character == 0x5D
-            next = Self.character(pattern, &place)
+            next = Self.character(pattern, &byteIndex)
         }
         while let member = next, member != 0x5D {
-            var ahead = place
+            var ahead = byteIndex
             if member == 0x2D, let lower = last, let upper = Self.character(pattern, &ahead), upper != 0x5D {
                 isFound = isFound || (character >= lower && character <= upper)
-                place = ahead
+                byteIndex = ahead
                 last = nil
             } else {
                 isFound = isFound || character == member
                 last = member
             }
-            next = Self.character(pattern, &place)
+            next = Self.character(pattern, &byteIndex)
         }
         return next != nil && isFound != isInverted
     }

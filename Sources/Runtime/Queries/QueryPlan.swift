@@ -60,17 +60,17 @@ final class QueryPlan {
         cursor = try database.prepare(hasOrigin ? statement.text(adding: addition + " ") : plain)
         try cursor.bind(query.parameters)
         var names = Array(cursor.names.dropLast(hasOrigin ? Self.originColumns.count : 0))
-        let places = Dictionary(uniqueKeysWithValues: tables.enumerated().map { ($1.definition.name.text, $0) })
+        let indexes = Dictionary(uniqueKeysWithValues: tables.enumerated().map { ($1.definition.name.text, $0) })
         origins = names.indices.map { [cursor] column in
-            guard let origin = cursor.origin(column), let table = places[origin.table],
-                let place = tables[table].columns.firstIndex(where: { $0.name == origin.column })
+            guard let origin = cursor.origin(column), let table = indexes[origin.table],
+                let index = tables[table].columns.firstIndex(where: { $0.name == origin.column })
             else { return nil }
-            return (table, place)
+            return (table, index)
         }
-        for (place, origin) in origins.enumerated() {
+        for (index, origin) in origins.enumerated() {
             guard let origin else { continue }
             let column = tables[origin.table].columns[origin.column]
-            if names[place] == column.name { names[place] = column.title }
+            if names[index] == column.name { names[index] = column.title }
         }
         columns =
             query.columns == .fields

@@ -6,7 +6,7 @@ final class TopicCursor {
     let table: TopicTable
     private var topicScan: TopicScan?
     private var index: LookupIndex?
-    private var place: Int32 = -1
+    private var rowIndex: Int32 = -1
     private(set) var row: MessageRow?
     private(set) var number: Int64 = 0
     private var parsed: JSONView??
@@ -28,14 +28,14 @@ final class TopicCursor {
         topicScan = nil
         self.index = index
         number = 0
-        place = index.first(value.hash)
+        rowIndex = index.first(value.hash)
         readIndexedRow()
     }
 
     func advance() throws(QueryStop) {
         number += 1
         if let index {
-            place = index.next(place)
+            rowIndex = index.next(rowIndex)
             readIndexedRow()
         } else {
             parsed = nil
@@ -45,7 +45,7 @@ final class TopicCursor {
 
     private func readIndexedRow() {
         parsed = nil
-        row = place < 0 ? nil : index?.row(place)
+        row = rowIndex < 0 ? nil : index?.row(rowIndex)
     }
 
     func value(of column: Int) -> ColumnValue {

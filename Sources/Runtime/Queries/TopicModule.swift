@@ -114,8 +114,8 @@ enum TopicModule {
         let topic = Self.table(table)
         let rows = Double(max(1, topic.total))
         var (plan, arguments): (CInt, CInt) = (0, 0)
-        if let (place, column) = lookup(info, topic) {
-            info.pointee.aConstraintUsage[place].argvIndex = 1
+        if let (constraintIndex, column) = lookup(info, topic) {
+            info.pointee.aConstraintUsage[constraintIndex].argvIndex = 1
             info.pointee.idxNum = looksUp | column << 8
             // Lookups are cheap, because the index is built only once. The cost still grows with the topic's size, to
             // reflect the index's memory.
@@ -127,14 +127,14 @@ enum TopicModule {
             (hasFrom, [SQLITE_INDEX_CONSTRAINT_GE, SQLITE_INDEX_CONSTRAINT_GT]),
             (hasUntil, [SQLITE_INDEX_CONSTRAINT_LE, SQLITE_INDEX_CONSTRAINT_LT]),
         ] {
-            for place in 0..<Int(info.pointee.nConstraint) {
-                let constraint = info.pointee.aConstraint[place]
+            for constraintIndex in 0..<Int(info.pointee.nConstraint) {
+                let constraint = info.pointee.aConstraint[constraintIndex]
                 guard constraint.usable != 0, constraint.iColumn >= 0,
-                    topic.columns[Int(constraint.iColumn)].column == .timestamp, isBinary(info, place),
+                    topic.columns[Int(constraint.iColumn)].column == .timestamp, isBinary(info, constraintIndex),
                     operators.contains(CInt(constraint.op))
                 else { continue }
                 arguments += 1
-                info.pointee.aConstraintUsage[place].argvIndex = arguments
+                info.pointee.aConstraintUsage[constraintIndex].argvIndex = arguments
                 plan |= flag
                 break
             }
@@ -154,21 +154,21 @@ enum TopicModule {
     /// Finds a column that is compared with a value that is not constant, as in a join.
     private static func lookup(
         _ info: UnsafeMutablePointer<sqlite3_index_info>, _ topic: TopicTable
-    ) -> (place: Int, column: CInt)? {
-        for place in 0..<Int(info.pointee.nConstraint) {
-            let constraint = info.pointee.aConstraint[place]
+    ) -> (constraintIndex: Int, column: CInt)? {
+        for constraintIndex in 0..<Int(info.pointee.nConstraint) {
+            let constraint = info.pointee.aConstraint[constraintIndex]
             var value: OpaquePointer?
             guard constraint.usable != 0, constraint.iColumn >= 0,
-                CInt(constraint.op) == SQLITE_INDEX_CONSTRAINT_EQ, isBinary(info, place),
-                sqlite3_vtab_rhs_value(info, CInt(place), &value) != SQLITE_OK
+                CInt(constraint.op) == SQLITE_INDEX_CONSTRAINT_EQ, isBinary(info, constraintIndex),
+                sqlite3_vtab_rhs_value(info, CInt(constraintIndex), &value) != SQLITE_OK
             else { continue }
-            return (place, constraint.iColumn)
+            return (constraintIndex, constraint.iColumn)
         }
         return nil
     }
 
-    private static func isBinary(_ info: UnsafeMutablePointer<sqlite3_index_info>, _ place: Int) -> Bool {
-        sqlite3_vtab_collation(info, CInt(place)).map { String(cString: $0) == "BINARY" } ?? false
+    private static func isBinary(_ info: UnsafeMutablePointer<sqlite3_index_info>, _ constraintIndex: Int) -> Bool {
+        sqlite3_vtab_collation(info, CInt(constraintIndex)).map { String(cString: $0) == "BINARY" } ?? false
     }
 
     private static func filter(
@@ -180,11 +180,11 @@ enum TopicModule {
             if plan & looksUp != 0 {
                 return try cursor.lookUp(Self.value(arguments?[0]), in: Int(plan >> 8))
             }
-            var place = 0
+            var constraintIndex = 0
             var times: [CInt: WallTime] = [:]
-            for flag in [hasFrom, hasUntil] where plan & flag != 0 && place < count {
-                if let time = Self.time(arguments?[place]) { times[flag] = time }
-                place += 1
+            for flag in [hasFrom, hasUntil] where plan & flag != 0 && constraintIndex < count {
+                if let time = Self.time(arguments?[constraintIndex]) { times[flag] = time }
+                constraintIndex += 1
             }
             try cursor.scan(from: times[hasFrom], until: times[hasUntil])
         }

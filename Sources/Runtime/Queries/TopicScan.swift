@@ -36,20 +36,20 @@ struct TopicScan {
     mutating func next() throws(QueryStop) -> MessageRow? {
         while true {
             try table.guardian.step()
-            if index == page.places.count {
+            if index == page.locations.count {
                 if page.isAtEnd { return nil }
                 try loadPage(from: page.cursor)
-                if page.places.isEmpty, page.isAtEnd { return nil }
+                if page.locations.isEmpty, page.isAtEnd { return nil }
                 continue
             }
-            let place = page.places[index]
-            switch row(at: place) {
+            let location = page.locations[index]
+            switch row(at: location) {
             case .row(let row):
                 index += 1
                 if table.countsMessages {
-                    try table.guardian.count(table.number, bytes: Int(place.payloadSize))
+                    try table.guardian.count(table.number, bytes: Int(location.payloadSize))
                 } else {
-                    try table.guardian.step(Int(place.payloadSize))
+                    try table.guardian.step(Int(location.payloadSize))
                 }
                 return row
             case .hidden:
@@ -59,13 +59,13 @@ struct TopicScan {
             }
             // The segment was deleted or compacted meanwhile. Ask the log again for the message's location; if the
             // message is still missing, skip it.
-            if missed == place.sequence {
+            if missed == location.sequence {
                 index += 1
             } else {
-                missed = place.sequence
+                missed = location.sequence
                 var seen = start
-                for place in page.places[..<index] {
-                    seen.advance(page.partitions[Int(place.partition)], to: place.offset)
+                for location in page.locations[..<index] {
+                    seen.advance(page.partitions[Int(location.partition)], to: location.offset)
                 }
                 try loadPage(from: seen)
             }
@@ -87,27 +87,27 @@ struct TopicScan {
         case gone
     }
 
-    private mutating func row(at place: MessageLocation) -> Found {
-        let partition = page.partitions[Int(place.partition)]
-        if let record = page.records[place.sequence] {
+    private mutating func row(at location: MessageLocation) -> Found {
+        let partition = page.partitions[Int(location.partition)]
+        if let record = page.records[location.sequence] {
             guard let message = record.message else { return .gone }
             return .row(
                 MessageRow(
-                    time: place.time, offset: place.offset, partition: partition, payload: message.json,
+                    time: location.time, offset: location.offset, partition: partition, payload: message.json,
                     key: message.key.map { Array($0.utf8) }, event: Array(message.event.utf8),
                     user: Array(message.publisher.utf8)))
         }
         var found = Found.gone
         let wantsEverything = table.wantsEverything
         let viewer = table.viewer
-        let isThere = reader.read(place, in: page) { bytes, slices in
+        let isThere = reader.read(location, in: page) { bytes, slices in
             guard Self.isShown(bytes, slices, to: viewer) else {
                 found = .hidden
                 return
             }
             found = .row(
                 MessageRow(
-                    time: place.time, offset: place.offset, partition: partition,
+                    time: location.time, offset: location.offset, partition: partition,
                     payload: slices.contentType.json(of: Array(bytes[slices.payload])),
                     key: slices.key.map { Array(bytes[$0]) }, event: wantsEverything ? Array(bytes[slices.event]) : [],
                     user: wantsEverything ? Array(bytes[slices.publisher]) : []))

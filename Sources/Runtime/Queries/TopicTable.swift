@@ -110,7 +110,7 @@ final class TopicTable {
         let kept = through
         through = sequence
         defer { through = kept }
-        return try !survey(reached, limit: 1).places.isEmpty
+        return try !survey(reached, limit: 1).locations.isEmpty
     }
 
     /// The cursor after the last message up to the local sequence `through`.
@@ -137,9 +137,9 @@ final class TopicTable {
         var rest = named
         for field in fields ?? [] {
             let title = field.name
-            if let place = rest.firstIndex(where: { $0.name == title && $0.column.isField(field) }) {
+            if let index = rest.firstIndex(where: { $0.name == title && $0.column.isField(field) }) {
                 columns.append(
-                    Column(name: title, title: title, column: rest.remove(at: place).column, isVisible: true))
+                    Column(name: title, title: title, column: rest.remove(at: index).column, isVisible: true))
                 continue
             }
             // Another column has the same name, or one that SQLite considers equal.

@@ -135,7 +135,7 @@ struct Serve: AsyncParsableCommand {
         if !hosts.isEmpty { values[.hosts] = hosts }
         if !trustedProxies.isEmpty { values[.trustedProxies] = trustedProxies }
         if !clusterKeyFile.isEmpty { values[.clusterKeyFile] = clusterKeyFile }
-        return SettingLayer(place: "the command line", values: values)
+        return SettingLayer(source: "the command line", values: values)
     }
 
     func run() async throws {

@@ -43,7 +43,7 @@ struct TokenCommand: AsyncParsableCommand {
         let known: [String]
         do {
             let values: [SettingKey: [String]] = authSecretFile.map { [.authSecretFile: [$0]] } ?? [:]
-            let flags = SettingLayer(place: "the command line", values: values)
+            let flags = SettingLayer(source: "the command line", values: values)
             let configuration = try NodeConfiguration.load(flags: flags, file: config)
             known = configuration.roleNames
             guard let path = configuration.authSecretFile else {

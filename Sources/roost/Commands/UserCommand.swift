@@ -114,7 +114,7 @@ struct UserCommand: AsyncParsableCommand {
         private func file() throws(CommandFailure) -> String {
             if let usersFile { return usersFile }
             do throws(ConfigurationError) {
-                let flags = SettingLayer(place: "the command line", values: [:])
+                let flags = SettingLayer(source: "the command line", values: [:])
                 return try NodeConfiguration.load(flags: flags, file: config).usersFile ?? "roost-users"
             } catch {
                 throw .configuration("\(error)")

@@ -46,7 +46,7 @@ struct DoctorCommand: AsyncParsableCommand {
         if file == nil, access(NodeConfiguration.defaultFile, F_OK) == 0 { file = NodeConfiguration.defaultFile }
         if file == nil, access(Self.installedFile, F_OK) == 0 { file = Self.installedFile }
         do throws(ConfigurationError) {
-            let flags = SettingLayer(place: "the command line", values: [:])
+            let flags = SettingLayer(source: "the command line", values: [:])
             let configuration = try NodeConfiguration.load(flags: flags, file: file)
             let message = file.map { "\($0) is valid" } ?? "there is no file, so the defaults apply"
             return (configuration, .ok("configuration", message))

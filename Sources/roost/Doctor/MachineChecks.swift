@@ -67,22 +67,22 @@ struct MachineChecks {
 
     private func port(of setting: String, at hostPort: HostPort, isDatagram: Bool) -> Finding {
         let check = "port \(hostPort.port)"
-        let place = "\(hostPort) (\(isDatagram ? "UDP" : "TCP"), \(setting))"
+        let port = "\(hostPort) (\(isDatagram ? "UDP" : "TCP"), \(setting))"
         switch PortState(hostPort, isDatagram: isDatagram) {
-        case .free: return .ok(check, "\(place) is free")
+        case .free: return .ok(check, "\(port) is free")
         case .taken(let owner?) where owner.process == node || node == nil && owner.name == "roost":
-            return .ok(check, "\(place) is used by the node (process \(owner.process))")
+            return .ok(check, "\(port) is used by the node (process \(owner.process))")
         case .taken(let owner?):
             return .problem(
-                check, "\(place) is used by \(owner.name) (process \(owner.process))",
+                check, "\(port) is used by \(owner.name) (process \(owner.process))",
                 "Stop that program, or set another address for the node with \"\(setting)\".")
         case .taken(nil):
             return .warning(
-                check, "\(place) is used by a process of another user",
+                check, "\(port) is used by a process of another user",
                 "Run this command as root to see which one. If it is the node itself, there is no problem.")
         case .impossible(let reason):
             return .problem(
-                check, "no node can listen at \(place): \(reason)",
+                check, "no node can listen at \(port): \(reason)",
                 "Correct the setting \"\(setting)\". It must be an address of this machine. "
                     + "Ports below 1024 work only if root starts the node."
             )
@@ -108,21 +108,21 @@ struct MachineChecks {
 
     private func disk() -> [Finding] {
         let directory = configuration.dataDirectory
-        var place = directory
+        var path = directory
         // The node creates its data directory, so check the nearest parent directory that exists.
-        while access(place, F_OK) != 0, place != "/", place != "." {
-            let parent = place.split(separator: "/", omittingEmptySubsequences: false).dropLast().joined(separator: "/")
-            place = parent.isEmpty ? (place.hasPrefix("/") ? "/" : ".") : parent
+        while access(path, F_OK) != 0, path != "/", path != "." {
+            let parent = path.split(separator: "/", omittingEmptySubsequences: false).dropLast().joined(separator: "/")
+            path = parent.isEmpty ? (path.hasPrefix("/") ? "/" : ".") : parent
         }
-        guard access(place, W_OK | X_OK) == 0 else {
+        guard access(path, W_OK | X_OK) == 0 else {
             return [
                 .problem(
-                    "disk", "\(place) cannot be written: \(String(cString: strerror(errno)))",
+                    "disk", "\(path) cannot be written: \(String(cString: strerror(errno)))",
                     "Make the node's user the owner of this directory, or run this command as that user.")
             ]
         }
         var space = statvfs()
-        guard statvfs(place, &space) == 0 else { return [] }
+        guard statvfs(path, &space) == 0 else { return [] }
         let remedy = "Free disk space, delete topics, or shorten their retention. A full node refuses messages."
         let size = Double(space.f_blocks) * Double(space.f_frsize)
         let free = Double(space.f_bavail) * Double(space.f_frsize)
@@ -138,14 +138,14 @@ struct MachineChecks {
                     "inodes", free: free, of: all, "\(Int(100 * free / all)) % are free",
                     "Delete small files on this file system. Without free inodes, no new files can be created."))
         }
-        if let finding = fileSystem(of: place) { findings.append(finding) }
+        if let finding = fileSystem(of: path) { findings.append(finding) }
         return findings
     }
 
     /// Finds file systems that do not store synced data permanently (`statfs(2)`).
-    private func fileSystem(of place: String) -> Finding? {
+    private func fileSystem(of path: String) -> Finding? {
         var system = statfs()
-        guard statfs(place, &system) == 0 else { return nil }
+        guard statfs(path, &system) == 0 else { return nil }
         switch UInt32(truncatingIfNeeded: system.f_type) {
         case 0x0102_1994:
             return .warning(

@@ -20,7 +20,7 @@ final class Feed {
     private var comparedThrough: [String: Int64] = [:]
     /// The latest change that each published row already reflects. A row that is read during a backlog also reflects
     /// changes from later batches.
-    private var publishedThrough: [Place: Int64] = [:]
+    private var publishedThrough: [RowKey: Int64] = [:]
 
     /// The options that the operator chose.
     struct Plan: Sendable {
@@ -124,17 +124,17 @@ final class Feed {
     private func followChanges() async throws(CommandFailure) -> Int {
         // One transaction reads the changes and the rows, so that each row includes all its changes.
         let (last, newest, read, rows) = try file.transaction {
-            () throws(CommandFailure) -> (Int64, Int64, [Place], [FedRow]) in
+            () throws(CommandFailure) -> (Int64, Int64, [RowKey], [FedRow]) in
             let batch = try changes.changes(atMost: Self.batch)
-            var lastOf: [Place: Int64] = [:]
-            for change in batch { lastOf[Place(change)] = change.number }
-            var (rows, read): ([FedRow], [Place]) = ([], [])
-            for change in batch where lastOf[Place(change)] == change.number {
+            var lastOf: [RowKey: Int64] = [:]
+            for change in batch { lastOf[RowKey(change)] = change.number }
+            var (rows, read): ([FedRow], [RowKey]) = ([], [])
+            for change in batch where lastOf[RowKey(change)] == change.number {
                 guard let table = tables[change.table], change.number > comparedThrough[change.table] ?? 0,
-                    change.number > publishedThrough[Place(change)] ?? 0
+                    change.number > publishedThrough[RowKey(change)] ?? 0
                 else { continue }
                 let key = Array(change.key[..<table.keyColumns.count])
-                read.append(Place(change))
+                read.append(RowKey(change))
                 rows.append(row(table.topic, FedTable.key(key), try table.row(key, in: file), change.number))
             }
             return (batch.last?.number ?? 0, try changes.newest, read, rows)
@@ -142,11 +142,11 @@ final class Feed {
         guard last > 0 else { return 0 }
         let count = try await publish(rows)
         try changes.deleteChanges(through: last)
-        if last < newest { for place in read { publishedThrough[place] = newest } } else { publishedThrough = [:] }
+        if last < newest { for row in read { publishedThrough[row] = newest } } else { publishedThrough = [:] }
         return count
     }
 
-    private struct Place: Hashable {
+    private struct RowKey: Hashable {
         let table: String
         let key: [SQLiteValue]
 

@@ -64,7 +64,7 @@ final class SQLiteFile {
         var statement: OpaquePointer?
         guard sqlite3_prepare_v2(handle, sql, -1, &statement, nil) == SQLITE_OK else { throw failure() }
         defer { sqlite3_finalize(statement) }
-        for (place, value) in values.enumerated() { value.bind(to: statement, at: CInt(place + 1)) }
+        for (parameterIndex, value) in values.enumerated() { value.bind(to: statement, at: CInt(parameterIndex + 1)) }
         while true {
             switch sqlite3_step(statement) {
             case SQLITE_ROW:

@@ -31,20 +31,22 @@ enum SQLiteValue: Hashable, Sendable {
         }
     }
 
-    func bind(to statement: OpaquePointer?, at place: CInt) {
+    func bind(to statement: OpaquePointer?, at parameterIndex: CInt) {
         switch self {
-        case .null: sqlite3_bind_null(statement, place)
-        case .integer(let value): sqlite3_bind_int64(statement, place, value)
-        case .real(let value): sqlite3_bind_double(statement, place, value)
+        case .null: sqlite3_bind_null(statement, parameterIndex)
+        case .integer(let value): sqlite3_bind_int64(statement, parameterIndex, value)
+        case .real(let value): sqlite3_bind_double(statement, parameterIndex, value)
         case .text(let text):
             var text = text
             _ = text.withUTF8 { bytes in
                 bytes.withMemoryRebound(to: CChar.self) {
-                    roost_sqlite_bind_text(statement, place, $0.baseAddress, CInt($0.count))
+                    roost_sqlite_bind_text(statement, parameterIndex, $0.baseAddress, CInt($0.count))
                 }
             }
         case .blob(let bytes):
-            _ = bytes.withUnsafeBytes { roost_sqlite_bind_blob(statement, place, $0.baseAddress, CInt($0.count)) }
+            _ = bytes.withUnsafeBytes {
+                roost_sqlite_bind_blob(statement, parameterIndex, $0.baseAddress, CInt($0.count))
+            }
         }
     }
 

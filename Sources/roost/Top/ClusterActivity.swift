@@ -54,7 +54,7 @@ actor ActivityWatch {
     private var heads: [String: (at: ContinuousClock.Instant, count: UInt64)] = [:]
     private var rates: [String: ClusterActivity.Topic] = [:]
     /// The last topic that the previous update queried; nil if no topics follow it.
-    private var place: String?
+    private var lastName: String?
 
     /// The number of topics to query per update. Successive updates page through the remaining topics.
     private static let topicsPerUpdate = 100
@@ -107,7 +107,7 @@ actor ActivityWatch {
     }
 
     private func topics(_ rest: RESTClient, advances: Bool) async throws -> [ClusterActivity.Topic] {
-        let path = "/api/v1/topics?limit=\(Self.topicsPerUpdate)" + (place.map { "&after=\(pathSegment($0))" } ?? "")
+        let path = "/api/v1/topics?limit=\(Self.topicsPerUpdate)" + (lastName.map { "&after=\(pathSegment($0))" } ?? "")
         let answered = try await answer(within: Self.timeout) { try await rest.call(.GET, path) }
         let names = (answered["topics"]?.elements() ?? []).compactMap { $0["name"]?.string }
         let descriptions = await inParallel(names) { name in
@@ -115,7 +115,7 @@ actor ActivityWatch {
                 try await rest.call(.GET, "/api/v1/topics/\(pathSegment(name))")
             }
         }
-        if place == nil, answered["more"]?.bool != true { rates = [:] }
+        if lastName == nil, answered["more"]?.bool != true { rates = [:] }
         let now = ContinuousClock.now
         for (name, description) in zip(names, descriptions) {
             guard let description else {
@@ -132,7 +132,7 @@ actor ActivityWatch {
                 name: name, rate: rate, messages: description["messages"]?.unsigned ?? 0,
                 bytes: description["bytes"]?.unsigned ?? 0, subscribers: description["subscribers"]?.unsigned ?? 0)
         }
-        if advances { place = answered["more"]?.bool == true ? names.last : nil }
+        if advances { lastName = answered["more"]?.bool == true ? names.last : nil }
         return rates.values.sorted { ($1.rate, $1.subscribers, $0.name) < ($0.rate, $0.subscribers, $1.name) }
     }
 

@@ -57,8 +57,8 @@ extension Words {
 
     private static func of(_ change: PresenceChange) -> String {
         switch change {
-        case .set(let key, _): "set \(key.place.kind) \(key.place.topic) \(key.connection)"
-        case .remove(let key): "remove \(key.place.kind) \(key.place.topic) \(key.connection)"
+        case .set(let key, _): "set \(key.scope.kind) \(key.scope.topic) \(key.connection)"
+        case .remove(let key): "remove \(key.scope.kind) \(key.scope.topic) \(key.connection)"
         }
     }
 

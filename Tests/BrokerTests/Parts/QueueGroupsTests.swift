@@ -5,7 +5,7 @@ import Testing
 @Suite("The queue groups of a loop")
 struct QueueGroupsTests {
     private let key = GroupKey(topic: topic("work"), name: "g", acknowledges: false)
-    private let place = ShardLocation(origin: TestLedger.origin(1))
+    private let location = ShardLocation(origin: TestLedger.origin(1))
 
     /// An event that says that a session on another node joined or left the group.
     private func member(_ session: String, _ what: PresenceEvent.What = .joined) -> PresenceEvent {
@@ -52,7 +52,7 @@ struct QueueGroupsTests {
         let start = start()
         let ledger = start.0
         var topics = start.1
-        var groups = QueueGroups(settings: ShardSettings(), place: place)
+        var groups = QueueGroups(settings: ShardSettings(), location: location)
         var turn = Turn()
         for session in ["x", "y"] { groups.memberChanged(member(session), &topics, &turn) }
         for _ in 0..<2 { publish(ledger, to: &groups, &topics, &turn) }
@@ -64,7 +64,7 @@ struct QueueGroupsTests {
         let start = start()
         let ledger = start.0
         var topics = start.1
-        var groups = QueueGroups(settings: ShardSettings(), place: place)
+        var groups = QueueGroups(settings: ShardSettings(), location: location)
         var turn = Turn()
         for session in ["x", "y"] { groups.memberChanged(member(session), &topics, &turn) }
         publish(ledger, to: &groups, &topics, &turn)
@@ -79,7 +79,7 @@ struct QueueGroupsTests {
         let start = start()
         let ledger = start.0
         var topics = start.1
-        var groups = QueueGroups(settings: ShardSettings(), place: place)
+        var groups = QueueGroups(settings: ShardSettings(), location: location)
         var turn = Turn()
         #expect(groups.isEmpty)
         groups.memberChanged(member("x"), &topics, &turn)
@@ -97,7 +97,7 @@ struct QueueGroupsTests {
         var topics = start().1
         let loops = (0..<4).map { loop in
             var groups = QueueGroups(
-                settings: ShardSettings(), place: ShardLocation(origin: place.origin, loop: loop, loops: 4))
+                settings: ShardSettings(), location: ShardLocation(origin: location.origin, loop: loop, loops: 4))
             var turn = Turn()
             groups.memberChanged(member("x"), &topics, &turn)
             return groups.contains(key)
@@ -125,7 +125,7 @@ struct GroupMembershipsTests {
 
     @Test("accept messages once they are live, and settle those that are acknowledged")
     func acknowledge() {
-        var memberships = GroupMemberships(settings: ShardSettings(), place: ShardLocation())
+        var memberships = GroupMemberships(settings: ShardSettings(), location: ShardLocation())
         var turn = Turn()
         memberships.join(key, ackTimeout: .seconds(30), Participant(1), &turn)
         #expect(!memberships.accepts(work(1)))
@@ -142,7 +142,7 @@ struct GroupMembershipsTests {
 
     @Test("forget what a node has given that is gone")
     func gone() {
-        var memberships = GroupMemberships(settings: ShardSettings(), place: ShardLocation())
+        var memberships = GroupMemberships(settings: ShardSettings(), location: ShardLocation())
         var turn = Turn()
         memberships.join(key, ackTimeout: .seconds(30), Participant(1), &turn)
         memberships.activate(in: key.topic, .number(1), heads: nil)

@@ -36,7 +36,7 @@ struct RequestRouterTests {
 
     @Test("fail without a responder, unless its announcement is already in the loop's queue", arguments: [false, true])
     func nobody(isQueued: Bool) {
-        var router = RequestRouter(settings: ShardSettings(), place: ShardLocation())
+        var router = RequestRouter(settings: ShardSettings(), location: ShardLocation())
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         router.ask(ask(), .named("1"), slots[0], avoiding: Peers(), &sessions, &turn)
@@ -49,7 +49,7 @@ struct RequestRouterTests {
 
     @Test("go to the responder that has fewest, and end with its last reply")
     func replies() {
-        var router = RequestRouter(settings: ShardSettings(), place: ShardLocation())
+        var router = RequestRouter(settings: ShardSettings(), location: ShardLocation())
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         for session in ["x", "y"] { router.responderChanged(responder(session), &sessions, &turn) }
@@ -66,7 +66,7 @@ struct RequestRouterTests {
 
     @Test("go to another responder when one is busy, and fail when one leaves with them")
     func retries() {
-        var router = RequestRouter(settings: ShardSettings(), place: ShardLocation())
+        var router = RequestRouter(settings: ShardSettings(), location: ShardLocation())
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         for session in ["x", "y"] { router.responderChanged(responder(session), &sessions, &turn) }
@@ -80,7 +80,7 @@ struct RequestRouterTests {
 
     @Test("are withdrawn when the requester closes")
     func withdrawal() {
-        var router = RequestRouter(settings: ShardSettings(), place: ShardLocation())
+        var router = RequestRouter(settings: ShardSettings(), location: ShardLocation())
         var (sessions, slots) = sessions(1)
         var turn = Turn()
         router.responderChanged(responder("x"), &sessions, &turn)
@@ -91,7 +91,7 @@ struct RequestRouterTests {
 
     @Test("are not shown to a responder whose subscription is not live")
     func registrations() {
-        var router = RequestRouter(settings: ShardSettings(), place: ShardLocation())
+        var router = RequestRouter(settings: ShardSettings(), location: ShardLocation())
         let (sessions, _) = sessions(1)
         var turn = Turn()
         let id = RequestID(origin: TestLedger.origin(2), loop: 0, number: 7)

@@ -132,7 +132,7 @@ struct SyncProgressTests {
         var progress = SyncProgress()
         progress.advance(to: LogLocation(segment: 7, length: 50), through: 9)
         progress.advance(to: LogLocation(segment: 1, length: 900), through: 6)
-        #expect(progress.place == LogLocation(segment: 7, length: 50) && progress.through == 9)
+        #expect(progress.location == LogLocation(segment: 7, length: 50) && progress.through == 9)
     }
 }
 

@@ -172,7 +172,7 @@ struct RetentionTests {
         let partition = gap(1, 2, .overrun).partition
         func ring(after offset: UInt64, byteLimit: Int) -> [RingChunk.Item] {
             let place = MemoryPartition(topic: one, partition: partition)
-            return log.ring(RingRead(place: place, after: offset, byteLimit: byteLimit)).items
+            return log.ring(RingRead(memoryPartition: place, after: offset, byteLimit: byteLimit)).items
         }
         let items = ring(after: 1, byteLimit: 1_000).map { item in
             switch item {
@@ -232,7 +232,7 @@ struct RetentionTests {
         try log.store([inMemory, author.creation(origin: .second), author.message(.second)])
         let read = SurveyRead(topic: .news, generation: 1, cursor: Cursor(), through: log.appendedThrough, limit: 10)
         let page = log.survey(read, at: .at(2_000))
-        #expect(page?.places.count == 2)
+        #expect(page?.locations.count == 2)
         #expect(page?.records.keys.sorted() == [inMemory.sequence])
     }
 }

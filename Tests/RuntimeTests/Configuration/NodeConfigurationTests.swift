@@ -9,7 +9,7 @@ struct NodeConfigurationTests {
         flags: [SettingKey: [String]] = [:], environment: [String: String] = [:], yaml: String = ""
     ) throws(ConfigurationError) -> NodeConfiguration {
         let layers = [
-            SettingLayer(place: "the command line", values: flags), try SettingLayer(environment: environment),
+            SettingLayer(source: "the command line", values: flags), try SettingLayer(environment: environment),
             try SettingLayer(yaml: yaml, path: "roost.yaml"),
         ]
         return try NodeConfiguration(layers, hostName: "here", cores: 2)
@@ -19,8 +19,8 @@ struct NodeConfigurationTests {
     func defaults() throws {
         let configuration = try configuration()
         #expect(configuration.nodeName == "here" && configuration.cluster == "roost" && configuration.loops == 2)
-        let places = [configuration.listen, configuration.gossip, configuration.bus].map(\.description)
-        #expect(places == ["127.0.0.1:6336", "127.0.0.1:7336", "127.0.0.1:8336"])
+        let sources = [configuration.listen, configuration.gossip, configuration.bus].map(\.description)
+        #expect(sources == ["127.0.0.1:6336", "127.0.0.1:7336", "127.0.0.1:8336"])
         #expect(configuration.anonymousRole == AccessPolicy.admin && configuration.isOpenToAll)
         #expect(configuration.join.isEmpty && configuration.limits.messageBytes == 1 << 20)
     }
@@ -42,18 +42,19 @@ struct NodeConfigurationTests {
 
     @Test("refuses unknown keys and suggests the most similar one")
     func unknown() {
-        #expect(throws: ConfigurationError.unknownKey("listn", place: "roost.yaml", nearest: "listen")) {
+        #expect(throws: ConfigurationError.unknownKey("listn", source: "roost.yaml", nearest: "listen")) {
             try configuration(yaml: "listn: 127.0.0.1:1")
         }
         #expect(
             throws: ConfigurationError.unknownKey(
-                "limits.mesage-bytes", place: "roost.yaml", nearest: "limits.message-bytes")
+                "limits.mesage-bytes", source: "roost.yaml", nearest: "limits.message-bytes")
         ) { try configuration(yaml: "limits: {mesage-bytes: 1}") }
-        #expect(throws: ConfigurationError.unknownKey("ROOST_LISTN", place: "the environment", nearest: "ROOST_LISTEN"))
-        {
+        #expect(
+            throws: ConfigurationError.unknownKey("ROOST_LISTN", source: "the environment", nearest: "ROOST_LISTEN")
+        ) {
             try configuration(environment: ["ROOST_LISTN": "x"])
         }
-        #expect(throws: ConfigurationError.unknownKey("roles.r.raed", place: "roost.yaml", nearest: "read")) {
+        #expect(throws: ConfigurationError.unknownKey("roles.r.raed", source: "roost.yaml", nearest: "read")) {
             try configuration(yaml: "roles: {r: {raed: ['#']}}")
         }
     }

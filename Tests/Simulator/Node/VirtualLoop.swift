@@ -37,7 +37,7 @@ final class VirtualLoop {
         settings.topicsPerTurn = 1
         shard = Shard(
             settings: settings, access: .standard, ledger: ledger,
-            place: ShardLocation(
+            location: ShardLocation(
                 origin: process.identity.origin, loop: index, loops: process.node.settings.loops), topics: topics,
             heads: heads, deliveredThrough: sequencer.sequence)
     }

@@ -89,7 +89,7 @@ extension Shard {
     /// Opens a group's dispatcher if its oldest member is on this loop, and closes it otherwise.
     mutating func placeDispatcher(of key: ConsumerKey, _ turn: inout Turn) {
         let (oldest, running) = (sharing[key]?.oldestMember, sharing[key]?.dispatcher.flatMap { consumers[$0] })
-        guard let oldest, oldest.address.origin == place.origin, oldest.address.loop == place.loop else {
+        guard let oldest, oldest.address.origin == location.origin, oldest.address.loop == location.loop else {
             if let running { close(running, &turn) }
             if oldest == nil { sharing[key] = nil }
             return

@@ -19,7 +19,7 @@ package struct PeerReads {
 
     /// A request for messages of a memory topic.
     private struct Fetch {
-        let place: MemoryPartition
+        let memoryPartition: MemoryPartition
         let after: UInt64
         var isReading = false
     }
@@ -43,8 +43,8 @@ package struct PeerReads {
     }
 
     /// Records the peer's request for messages from a ring buffer, replacing its previous request.
-    package mutating func fetch(_ place: MemoryPartition, after offset: UInt64) {
-        fetch = Fetch(place: place, after: offset)
+    package mutating func fetch(_ memoryPartition: MemoryPartition, after offset: UInt64) {
+        fetch = Fetch(memoryPartition: memoryPartition, after: offset)
     }
 
     /// Records the peer's request for records that it has lost, replacing its previous request.
@@ -59,7 +59,7 @@ package struct PeerReads {
     package mutating func nextFetch(byteLimit: Int) -> RingRead? {
         guard let fetch, !fetch.isReading else { return nil }
         self.fetch!.isReading = true
-        return RingRead(place: fetch.place, after: fetch.after, byteLimit: byteLimit)
+        return RingRead(memoryPartition: fetch.memoryPartition, after: fetch.after, byteLimit: byteLimit)
     }
 
     /// The next read of the log for a pull; nil if a read is running or nothing was requested.
@@ -80,15 +80,15 @@ package struct PeerReads {
 
     /// Converts the content of a ring buffer to items for the peer. Returns nil if the peer no longer needs it.
     package mutating func makeItems(_ chunk: RingChunk) -> [LaneItem]? {
-        guard let fetch, fetch.isReading, fetch.place == chunk.place else { return nil }
+        guard let fetch, fetch.isReading, fetch.memoryPartition == chunk.memoryPartition else { return nil }
         self.fetch = nil
         let items: [LaneItem] = chunk.items.map { item in
             switch item {
             case .record(let record): .record(record)
-            case .lost(let offsets): .lost(chunk.place, offsets)
+            case .lost(let offsets): .lost(chunk.memoryPartition, offsets)
             }
         }
-        return items + [.fetched(chunk.place)]
+        return items + [.fetched(chunk.memoryPartition)]
     }
 
     /// Converts a part of an origin's journals to items for the peer. Returns nil if the peer does not pull this

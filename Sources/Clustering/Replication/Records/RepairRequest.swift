@@ -36,8 +36,8 @@ struct RepairRequest {
             let piece = pieces[index]
             let common = max(piece.range.lowerBound, run.from)...min(piece.range.upperBound, run.to)
             split(index, without: common)
-            let place = pieces.firstIndex { $0.range.lowerBound > common.upperBound } ?? pieces.count
-            pieces.insert(Piece(range: common, refused: piece.refused + [node]), at: place)
+            let insertionIndex = pieces.firstIndex { $0.range.lowerBound > common.upperBound } ?? pieces.count
+            pieces.insert(Piece(range: common, refused: piece.refused + [node]), at: insertionIndex)
         }
     }
 

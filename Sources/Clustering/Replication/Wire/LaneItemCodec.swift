@@ -56,18 +56,18 @@ extension LaneItem {
         case .highWatermarks(let marks):
             writer.u8(11)
             writer.highWatermarks(marks)
-        case .fetch(let place, let after):
+        case .fetch(let memoryPartition, let after):
             writer.u8(12)
-            writer.place(place)
+            writer.memoryPartition(memoryPartition)
             writer.varint(after)
-        case .lost(let place, let offsets):
+        case .lost(let memoryPartition, let offsets):
             writer.u8(13)
-            writer.place(place)
+            writer.memoryPartition(memoryPartition)
             writer.varint(offsets.lowerBound)
             writer.varint(offsets.upperBound)
-        case .fetched(let place):
+        case .fetched(let memoryPartition):
             writer.u8(14)
-            writer.place(place)
+            writer.memoryPartition(memoryPartition)
         case .presence(let base, let changes):
             writer.u8(15)
             writer.varint(base)
@@ -126,13 +126,13 @@ extension LaneItem {
             }
             return .subscribers(counts)
         case 11: return .highWatermarks(try reader.highWatermarks())
-        case 12: return .fetch(try reader.place(), after: try reader.ordinal())
+        case 12: return .fetch(try reader.memoryPartition(), after: try reader.ordinal())
         case 13:
-            let place = try reader.place()
+            let memoryPartition = try reader.memoryPartition()
             let (from, to) = (try reader.ordinal(), try reader.ordinal())
             guard from >= 1, from <= to else { throw .invalid("lost offsets") }
-            return .lost(place, from...to)
-        case 14: return .fetched(try reader.place())
+            return .lost(memoryPartition, from...to)
+        case 14: return .fetched(try reader.memoryPartition())
         case 15: return .presence(base: try reader.ordinal(), try reader.changes())
         case 16:
             let (version, flags) = (try reader.ordinal(), try reader.u8())
@@ -169,15 +169,15 @@ extension ByteWriter {
         varint(run.to)
     }
 
-    fileprivate mutating func place(_ place: MemoryPartition) {
-        string(place.topic.text)
-        origin(place.partition.origin)
-        varint(UInt64(place.partition.generation))
+    fileprivate mutating func memoryPartition(_ memoryPartition: MemoryPartition) {
+        string(memoryPartition.topic.text)
+        origin(memoryPartition.partition.origin)
+        varint(UInt64(memoryPartition.partition.generation))
     }
 
     fileprivate mutating func highWatermarks(_ marks: [HighWatermark]) {
         list(marks) {
-            $0.place($1.place)
+            $0.memoryPartition($1.memoryPartition)
             $0.varint($1.offset)
         }
     }
@@ -186,15 +186,15 @@ extension ByteWriter {
         let key = change.key
         switch change {
         case .set(_, let entry):
-            u8(key.place.kind.rawValue << 1 | 1)
-            string(key.place.topic.text)
+            u8(key.scope.kind.rawValue << 1 | 1)
+            string(key.scope.topic.text)
             string(key.connection)
             string(entry.user)
             varint(UInt64(clamping: entry.since.milliseconds))
             run(entry.state)
         case .remove:
-            u8(key.place.kind.rawValue << 1)
-            string(key.place.topic.text)
+            u8(key.scope.kind.rawValue << 1)
+            string(key.scope.topic.text)
             string(key.connection)
         }
     }
@@ -222,7 +222,7 @@ extension ByteReader {
         return filters
     }
 
-    fileprivate mutating func place() throws(FormatError) -> MemoryPartition {
+    fileprivate mutating func memoryPartition() throws(FormatError) -> MemoryPartition {
         let topic = try topicName()
         let origin = try origin()
         let generation = try generation()
@@ -257,8 +257,10 @@ extension ByteReader {
     fileprivate mutating func highWatermarks() throws(FormatError) -> [HighWatermark] {
         var marks: [HighWatermark] = []
         for _ in 0..<(try count(upTo: LaneItem.maximumEntries)) {
-            let place = try place()
-            marks.append(HighWatermark(topic: place.topic, partition: place.partition, offset: try ordinal()))
+            let memoryPartition = try self.memoryPartition()
+            marks.append(
+                HighWatermark(topic: memoryPartition.topic, partition: memoryPartition.partition, offset: try ordinal())
+            )
         }
         return marks
     }

@@ -259,7 +259,7 @@ package final class CentrifugoConversation: Dialect {
             client = session
             if case .requested(let request) = stage { connect(request, id: 0) }
         case .event(let item): outbox.send(encoding.encode(item))
-        case .presence(let event): subscriptions[event.key.place.topic]?.push(event, &outbox)
+        case .presence(let event): subscriptions[event.key.scope.topic]?.push(event, &outbox)
         case .gap(let topic, _) where isSettled(topic) && subscriptions[topic]?.isPositioned == true:
             subscriptions.end(topic, .insufficientState, &outbox)
         case .subscriptionEnded(let topic, let refusal) where isSettled(topic):

@@ -21,7 +21,7 @@ struct GraphQLPresence: Sendable {
 
     /// Creates the event for a member that joined, changed its state or left.
     init(_ change: PresenceEvent) {
-        topic = change.key.place.topic
+        topic = change.key.scope.topic
         event =
             switch change.what {
             case .joined: "JOIN"

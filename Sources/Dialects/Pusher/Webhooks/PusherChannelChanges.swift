@@ -34,10 +34,10 @@ struct PusherChannelChanges {
 
     /// Returns the changes to report at once.
     mutating func apply(_ event: PresenceEvent, at now: MonotonicTime) -> [Change] {
-        guard event.key.place.kind == .subscribers || event.isNewUser || event.departedUser != nil else { return [] }
+        guard event.key.scope.kind == .subscribers || event.isNewUser || event.departedUser != nil else { return [] }
         for app in apps {
-            guard let channel = app.settings.namespace.channel(of: event.key.place.topic) else { continue }
-            if event.key.place.kind == .subscribers { return countChanged(event, in: channel, of: app, at: now) }
+            guard let channel = app.settings.namespace.channel(of: event.key.scope.topic) else { continue }
+            if event.key.scope.kind == .subscribers { return countChanged(event, in: channel, of: app, at: now) }
             return channel.kind == .presence ? userChanged(event, in: channel, of: app, at: now) : []
         }
         return []

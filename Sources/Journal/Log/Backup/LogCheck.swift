@@ -27,7 +27,7 @@ package struct LogCheck: Sendable, Equatable {
         var length = try storage.size(of: name)
         segments += 1
         switch SegmentFormat.verdict(onHeader: try storage.read(name, at: 0, count: SegmentFormat.headerSize)) {
-        case .valid(let place) where place.segment == .max: length = max(length, place.length)
+        case .valid(let location) where location.segment == .max: length = max(length, location.length)
         case .valid: break
         case .damaged, .unknownVersion: damage.append(LogHole(file: name, from: 0, to: SegmentFormat.headerSize))
         }

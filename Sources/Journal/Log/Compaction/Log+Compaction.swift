@@ -92,7 +92,7 @@ extension Log {
         // Leave the directory marked as dirty, so that a concurrent sync includes it too. That sync may finish before
         // this one and report everything as durable.
         let sync = syncTicket()
-        return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.place)).encode())
+        return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)).encode())
     }
 
     /// The local sequences of the retained messages in a segment, ascending.
@@ -125,12 +125,12 @@ extension Log {
         syncProgress.markDirectoryDirty()
         segments[number] = draft.segment
         forgetEntries(of: number) { $0.flags.contains(.expired) || $0.flags.contains(.damaged) }
-        for place in draft.places {
+        for location in draft.locations {
             let isLive =
-                topics[place.topic]?.move(
-                    place.partition, sequence: place.sequence, to: place.position, size: place.size)
+                topics[location.topic]?.move(
+                    location.partition, sequence: location.sequence, to: location.position, size: location.size)
             // The message was dropped after the ticket was created.
-            if isLive != true { segments[number].liveBytes -= place.size }
+            if isLive != true { segments[number].liveBytes -= location.size }
         }
         return true
     }

@@ -54,10 +54,10 @@ enum SegmentFormat {
         var header = magic
         header.append(integer: UInt32(version))
         header.append(integer: CRC32C.checksum(header))
-        var place: [UInt8] = []
-        place.append(integer: previous.segment)
-        place.append(integer: UInt32(previous.length))
-        return header + place + checksum(of: place)
+        var location: [UInt8] = []
+        location.append(integer: previous.segment)
+        location.append(integer: UInt32(previous.length))
+        return header + location + checksum(of: location)
     }
 
     /// The header of a rewritten segment with this total length.

@@ -128,7 +128,8 @@ struct MessageIndex: Sendable {
         if message.expiry != nil { expiring += 1 }
         if let key = message.key, let head = RowHead(record) {
             // Versions of a row are compared by revision; message ids do not matter.
-            let superseded = rows.merge(head, key: key, at: RowIndex.Place(partition: number, sequence: entry.sequence))
+            let superseded = rows.merge(
+                head, key: key, at: RowIndex.Location(partition: number, sequence: entry.sequence))
             if let superseded, let index = partitions[superseded.partition].index(of: superseded.sequence) {
                 partitions[superseded.partition][index].flags.formUnion(.superseded)
             }
@@ -201,8 +202,8 @@ struct MessageIndex: Sendable {
         for number in partitions.indices {
             for index in partitions[number].indices(inSegment: segment) {
                 let entry = partitions[number][index]
-                let place = Int(entry.position)..<Int(entry.position) + Int(entry.size)
-                let isDamaged = ranges.contains { $0.overlaps(place) }
+                let location = Int(entry.position)..<Int(entry.position) + Int(entry.size)
+                let isDamaged = ranges.contains { $0.overlaps(location) }
                 guard isDamaged != entry.flags.contains(.damaged) else { continue }
                 if isDamaged {
                     partitions[number][index].flags.insert(.damaged)
@@ -329,8 +330,8 @@ struct MessageIndex: Sendable {
     /// Removes old versions of rows whose replacement is durable, and returns them.
     mutating func dropSuperseded(durable through: UInt64) -> [Entry] {
         var sequences: [Int: Set<UInt64>] = [:]
-        for place in rows.removeSuperseded(durable: through, of: count) {
-            sequences[place.partition, default: []].insert(place.sequence)
+        for location in rows.removeSuperseded(durable: through, of: count) {
+            sequences[location.partition, default: []].insert(location.sequence)
         }
         var dropped: [Entry] = []
         for (number, dead) in sequences {
@@ -343,10 +344,12 @@ struct MessageIndex: Sendable {
 
     /// The newest version of a row; nil if the row does not exist.
     func row(_ key: String) -> (partition: Int, entry: Entry)? {
-        guard let place = rows.place(of: key), let index = partitions[place.partition].index(of: place.sequence) else {
+        guard let location = rows.location(of: key),
+            let index = partitions[location.partition].index(of: location.sequence)
+        else {
             return nil
         }
-        return (place.partition, partitions[place.partition][index])
+        return (location.partition, partitions[location.partition][index])
     }
 
     /// The missing offsets in a range, with reasons. In a table only damage causes gaps, because every other missing

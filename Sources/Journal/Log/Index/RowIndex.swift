@@ -6,14 +6,14 @@ import Model
 /// version is durable, because a power failure could lose the new version.
 struct RowIndex: Sendable {
     /// The location of one version of a row.
-    struct Place: Sendable {
+    struct Location: Sendable {
         var partition: Int
         let sequence: UInt64
     }
 
     private struct Row: Sendable {
         let head: RowHead
-        var place: Place
+        var location: Location
     }
 
     private var rows: [String: Row] = [:]
@@ -26,28 +26,28 @@ struct RowIndex: Sendable {
     var heads: [String: RowHead] { rows.mapValues(\.head) }
 
     /// The location of a row's newest version; nil if the row does not exist.
-    func place(of key: String) -> Place? { rows[key].flatMap { $0.head.isDeleted ? nil : $0.place } }
+    func location(of key: String) -> Location? { rows[key].flatMap { $0.head.isDeleted ? nil : $0.location } }
 
     /// Adds a version of a row, and compares it with the newest known version. Returns the location of the older of the
     /// two, or nil if the row is new.
-    mutating func merge(_ head: RowHead, key: String, at place: Place) -> Place? {
-        guard let known = rows.updateValue(Row(head: head, place: place), forKey: key) else { return nil }
+    mutating func merge(_ head: RowHead, key: String, at location: Location) -> Location? {
+        guard let known = rows.updateValue(Row(head: head, location: location), forKey: key) else { return nil }
         if known.head.rank < head.rank {
-            superseded[known.place.sequence] = (known.place.partition, place.sequence)
-            return known.place
+            superseded[known.location.sequence] = (known.location.partition, location.sequence)
+            return known.location
         }
         rows[key] = known
-        superseded[place.sequence] = (place.partition, max(known.place.sequence, place.sequence))
-        return place
+        superseded[location.sequence] = (location.partition, max(known.location.sequence, location.sequence))
+        return location
     }
 
     /// Returns the old versions that can be dropped because their replacement is durable, and forgets them. Returns
     /// nothing until enough old versions have accumulated.
-    mutating func removeSuperseded(durable through: UInt64, of count: Int) -> [Place] {
+    mutating func removeSuperseded(durable through: UInt64, of count: Int) -> [Location] {
         guard superseded.count * 16 > count else { return [] }
         let ready = superseded.filter { $0.value.by <= through }
         for sequence in ready.keys { superseded[sequence] = nil }
-        return ready.map { Place(partition: $0.value.partition, sequence: $0.key) }
+        return ready.map { Location(partition: $0.value.partition, sequence: $0.key) }
     }
 
     /// Whether the row version at `sequence` had already been replaced as of the local sequence `through`.
@@ -58,8 +58,8 @@ struct RowIndex: Sendable {
     /// Renumbers the partitions. Removes the rows in partitions that get no new number.
     mutating func renumber(_ numbers: [Int: Int]) {
         for (key, row) in rows {
-            if let number = numbers[row.place.partition] {
-                rows[key]!.place.partition = number
+            if let number = numbers[row.location.partition] {
+                rows[key]!.location.partition = number
             } else {
                 rows[key] = nil
             }
@@ -79,8 +79,8 @@ extension RowIndex {
             writer.u64(head.rank.stamp.time.rawValue)
             writer.origin(head.rank.stamp.origin)
             writer.u8(head.isDeleted ? 1 : 0)
-            writer.varint(UInt64(row.place.partition))
-            writer.varint(row.place.sequence)
+            writer.varint(UInt64(row.location.partition))
+            writer.varint(row.location.sequence)
         }
         writer.varint(UInt64(superseded.count))
         for (sequence, item) in superseded {
@@ -100,7 +100,7 @@ extension RowIndex {
                 rank: RowRank(revision: version.revision, stamp: stamp), isDeleted: try reader.u8() != 0,
                 readers: version.readers, former: version.former)
             let partition = try reader.index(in: 0..<partitions)
-            rows[key] = Row(head: head, place: Place(partition: partition, sequence: try reader.ordinal()))
+            rows[key] = Row(head: head, location: Location(partition: partition, sequence: try reader.ordinal()))
         }
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             let sequence = try reader.ordinal()

@@ -41,7 +41,7 @@ extension Log {
             .page(with: &reader, damaged: &damaged)
             if !page.more { page.reached = max(appendedThrough, after) }
         case .history(let since, let until, let before):
-            let start = since.map { place(of: $0, in: topic, read, at: now).cursor }
+            let start = since.map { resolve(start: $0, in: topic, read, at: now).cursor }
             page = try HistoryReader(
                 topic: topic, start: start, until: until, before: before, now: now, limits: PageLimits(read)
             )
@@ -58,7 +58,7 @@ extension Log {
             .page(with: &reader, damaged: &damaged)
             (page.number, page.reached) = (first.number, first.reached)
         case .resolve(let start, _):
-            page = place(of: start, in: topic, read, at: now)
+            page = resolve(start: start, in: topic, read, at: now)
             page.forgotten = forgottenPartitions(in: start, generation: read.generation, of: topic)
             page.reached = appendedThrough
         case .row(let key, _):
@@ -80,9 +80,12 @@ extension Log {
         return ticket
     }
 
-    private func place(of start: ReadStart, in topic: MessageIndex, _ read: TopicRead, at now: WallTime) -> TopicPage {
+    private func resolve(start: ReadStart, in topic: MessageIndex, _ read: TopicRead, at now: WallTime)
+        -> TopicPage
+    {
         let isTable = registry.topic(read.topic)?.kind == .table
-        return StartResolver(topic: topic, now: now, generation: read.generation, isTable: isTable).place(of: start)
+        return StartResolver(topic: topic, now: now, generation: read.generation, isTable: isTable).resolve(
+            start: start)
     }
 
     /// Whether the page may be incomplete because of damage that can still be repaired.

@@ -17,10 +17,10 @@ package struct MessageReader {
     /// Passes a message's bytes and the ranges of its fields to `body`. Returns false if the message is no longer at
     /// this location, because its segment was deleted or rewritten.
     package mutating func read(
-        _ place: MessageLocation, in page: SurveyPage, _ body: (UnsafeRawBufferPointer, MessageSlices) -> Void
+        _ location: MessageLocation, in page: SurveyPage, _ body: (UnsafeRawBufferPointer, MessageSlices) -> Void
     ) -> Bool {
-        let file = page.files[Int(place.file)]
-        let (position, size) = (Int(place.position), Int(place.size))
+        let file = page.files[Int(location.file)]
+        let (position, size) = (Int(location.position), Int(location.size))
         if windowFile != file || position < windowStart || position + size > windowStart + window.count {
             do throws(StorageError) {
                 window = try storage.read(file, at: position, count: max(size, Self.windowSize))
@@ -35,7 +35,7 @@ package struct MessageReader {
         return window.withUnsafeBytes { bytes in
             let payload = start + SegmentFormat.frameHeaderSize
             guard SegmentWalk.frameSize(in: bytes, at: start, end: start + size) == size,
-                bytes.integer(at: payload, as: UInt64.self) == place.sequence,
+                bytes.integer(at: payload, as: UInt64.self) == location.sequence,
                 let slices = MessageSlices(bytes, in: payload + SegmentFormat.sequenceSize..<start + size)
             else { return false }
             body(bytes, slices)

@@ -7,7 +7,7 @@ struct StartResolver {
     let generation: UInt32
     let isTable: Bool
 
-    func place(of start: ReadStart) -> TopicPage {
+    func resolve(start: ReadStart) -> TopicPage {
         var page = TopicPage()
         switch start {
         case .beginning:
@@ -82,11 +82,11 @@ struct StartResolver {
         for (number, partition) in topic.partitions.enumerated() {
             let seen = page.cursor[partition.partition]
             let next = partition.firstIndex { $0.offset > seen }
-            let place = partition.offset(before: next)
-            guard place > seen else { continue }
+            let position = partition.offset(before: next)
+            guard position > seen else { continue }
             page.gaps += topic.gaps(
-                of: number, from: seen + 1, to: place, otherwise: topic.ring == nil ? .expired : .overrun)
-            page.cursor.advance(partition.partition, to: place)
+                of: number, from: seen + 1, to: position, otherwise: topic.ring == nil ? .expired : .overrun)
+            page.cursor.advance(partition.partition, to: position)
         }
         return page
     }

@@ -32,7 +32,7 @@ package struct SurveyRead: Sendable {
 /// The locations of a topic's next messages, ordered by (time, origin). Expired, duplicate and damaged messages are
 /// left out.
 package struct SurveyPage: Sendable {
-    package var places: [MessageLocation] = []
+    package var locations: [MessageLocation] = []
     /// The partitions and files that the locations refer to by number.
     package var partitions: [Partition] = []
     package var files: [String] = []
@@ -81,7 +81,7 @@ extension Log {
             if walk.next < walk.end { walks.append(walk) }
         }
         var files: [UInt32: Int32] = [:]
-        while page.places.count < read.limit, let index = Self.earliest(walks, topic) {
+        while page.locations.count < read.limit, let index = Self.earliest(walks, topic) {
             let number = walks[index].number
             let entry = topic.partitions[number][walks[index].next]
             walks[index].next += 1
@@ -104,7 +104,7 @@ extension Log {
                 page.files.append(segment.name)
                 files[entry.segment] = file
             }
-            page.places.append(
+            page.locations.append(
                 MessageLocation(
                     sequence: entry.sequence, time: entry.time, offset: entry.offset, partition: Int32(number),
                     file: file,

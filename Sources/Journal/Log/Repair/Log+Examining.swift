@@ -57,10 +57,10 @@ extension Log {
                 switch each {
                 case .batch: break
                 case .damage(let range): Self.addPart(range, after: last, in: &parts)
-                case .frame(let sequence, let place, let size, let range):
+                case .frame(let sequence, let framePosition, let size, let range):
                     var reader = ByteReader(step.bytes[range])
                     guard let record = Self.decode(&reader), sequence > last else {
-                        Self.addPart(place..<place + size, after: last, in: &parts)
+                        Self.addPart(framePosition..<framePosition + size, after: last, in: &parts)
                         continue
                     }
                     Self.setUpperBound(of: &parts, before: sequence)
@@ -174,13 +174,15 @@ private struct JournalPositions {
     mutating func visit(_ origin: Origin, _ slot: Slot, _ position: UInt64, parts: Int) {
         guard position > 0 else { return }
         let journal = Journal(origin: origin, slot: slot)
-        let place = last[journal] ?? (before[origin]?[Int(slot.index)] ?? 0, 0)
-        if position > place.position + 1, parts > place.parts {
+        let lastSeen = last[journal] ?? (before[origin]?[Int(slot.index)] ?? 0, 0)
+        if position > lastSeen.position + 1, parts > lastSeen.parts {
             missingRuns.append(
                 Repairs.MissingRun(
-                    run: AbsentRun(origin: origin, slot: slot, from: place.position + 1, to: position - 1),
-                    parts: place.parts...parts - 1))
+                    run: AbsentRun(origin: origin, slot: slot, from: lastSeen.position + 1, to: position - 1),
+                    parts: lastSeen.parts...parts - 1))
         }
-        if position > place.position || last[journal] == nil { last[journal] = (max(position, place.position), parts) }
+        if position > lastSeen.position || last[journal] == nil {
+            last[journal] = (max(position, lastSeen.position), parts)
+        }
     }
 }

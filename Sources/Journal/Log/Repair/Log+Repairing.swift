@@ -89,7 +89,7 @@ extension Log {
 
     private mutating func insert(_ damage: Repairs.Damage, into number: UInt32) throws(StorageError) -> RepairSummary {
         let segment = segments[number]
-        let (placed, left) = place(damage, in: segment)
+        let (placed, left) = arrange(damage, in: segment)
         var draft = SegmentDraft(of: segment, durable: durable)
         var records = placed[...]
         // Leave a hole for missing records that an unreachable member may still have. A later repair can fill it.
@@ -153,12 +153,12 @@ extension Log {
     /// Otherwise it gets an unused sequence in a damaged part that may have contained the record.
     ///
     /// Records that do not fit may belong to a later damaged segment that is missing the same journal positions.
-    private func place(
+    private func arrange(
         _ damage: Repairs.Damage, in segment: Segment
     ) -> (placed: [(sequence: UInt64, record: Record)], left: [Record]) {
         var placed: [(sequence: UInt64, record: Record)] = []
         var elsewhere: [Record] = []
-        var waiting: [(record: Record, parts: ClosedRange<Int>, last: LastPlace)] = []
+        var waiting: [(record: Record, parts: ClosedRange<Int>, last: LastLocation)] = []
         var used: Set<UInt64> = []
         for record in damage.found where !isEnded(record) {
             if let message = record.message,
@@ -174,8 +174,8 @@ extension Log {
                 }
                 if used.insert(entry.sequence).inserted { placed.append((entry.sequence, record)) }
             } else if let missing = damage.missingRuns.first(where: { $0.run.holds(record) }) {
-                let limit = LastPlace(segment: segment.number, part: missing.parts.upperBound)
-                waiting.append((record, missing.parts, lastPlace(for: record, after: limit)))
+                let limit = LastLocation(segment: segment.number, part: missing.parts.upperBound)
+                waiting.append((record, missing.parts, lastLocation(for: record, after: limit)))
             }
         }
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
@@ -207,11 +207,11 @@ extension Log {
     }
 
     /// The last damaged part, in any segment, that may have contained a record.
-    private func lastPlace(for record: Record, after limit: LastPlace) -> LastPlace {
+    private func lastLocation(for record: Record, after limit: LastLocation) -> LastLocation {
         var last = limit
         for (number, damage) in repairs.damaged where number > last.segment {
             guard let missing = damage.missingRuns.first(where: { $0.run.holds(record) }) else { continue }
-            last = LastPlace(segment: number, part: missing.parts.upperBound)
+            last = LastLocation(segment: number, part: missing.parts.upperBound)
         }
         return last
     }
@@ -227,19 +227,19 @@ extension Log {
         segments[number] = draft.segment
         var restored: [TopicGeneration: [Partition: [(entry: Entry, message: Message, record: Record)]]] = [:]
         let back = Dictionary(uniqueKeysWithValues: placed.map { ($0.sequence, $0.record) })
-        for place in draft.places {
-            if topics[place.topic]?.move(
-                place.partition, sequence: place.sequence, to: place.position, size: place.size)
+        for location in draft.locations {
+            if topics[location.topic]?.move(
+                location.partition, sequence: location.sequence, to: location.position, size: location.size)
                 == true
             {
                 continue
             }
-            guard let record = back[place.sequence], let message = record.message else { continue }
+            guard let record = back[location.sequence], let message = record.message else { continue }
             let entry = Entry(
-                message, of: record, sequence: place.sequence, segment: number, position: place.position,
-                size: place.size)
-            restored[place.topic, default: [:]][place.partition, default: []].append((entry, message, record))
-            segments[number].liveBytes -= place.size
+                message, of: record, sequence: location.sequence, segment: number, position: location.position,
+                size: location.size)
+            restored[location.topic, default: [:]][location.partition, default: []].append((entry, message, record))
+            segments[number].liveBytes -= location.size
         }
         for (key, partitions) in restored.sorted(by: {
             ($0.key.name, $0.key.generation) < ($1.key.name, $1.key.generation)
@@ -280,10 +280,10 @@ extension Log {
         }
         for missing in damage.missingRuns where missing.state == .unavailable {
             let (first, last) = (damage.parts[missing.parts.lowerBound], damage.parts[missing.parts.upperBound])
-            let places = left.parts.indices.filter {
+            let locations = left.parts.indices.filter {
                 left.parts[$0].before > first.after + 1 && left.parts[$0].after + 1 < last.before
             }
-            guard let low = places.first, let high = places.last else { continue }
+            guard let low = locations.first, let high = locations.last else { continue }
             left.missingRuns.append(Repairs.MissingRun(run: missing.run, parts: low...high, state: .unavailable))
         }
         repairs.damaged[number] = left
@@ -291,11 +291,11 @@ extension Log {
 }
 
 /// The last damaged part that may have contained a record.
-private struct LastPlace: Comparable {
+private struct LastLocation: Comparable {
     let segment: UInt32
     let part: Int
 
-    static func < (left: LastPlace, right: LastPlace) -> Bool {
+    static func < (left: LastLocation, right: LastLocation) -> Bool {
         (left.segment, left.part) < (right.segment, right.part)
     }
 }

@@ -3,7 +3,7 @@ import Model
 /// Builds the new content of a segment that is rewritten, from the records to keep and the recovered records.
 struct SegmentDraft {
     /// The location of a message in the new file.
-    struct Place {
+    struct Location {
         let topic: TopicGeneration
         let partition: Partition
         let sequence: UInt64
@@ -16,7 +16,7 @@ struct SegmentDraft {
     private static let void = [UInt8](repeating: 0, count: 16)
 
     private(set) var segment: Segment
-    private(set) var places: [Place] = []
+    private(set) var locations: [Location] = []
     private var file: [UInt8]
     private var writer = BatchWriter()
     private var kept: [Record] = []
@@ -64,8 +64,8 @@ struct SegmentDraft {
                 continue
             }
             segment.liveBytes += frame.size
-            places.append(
-                Place(
+            locations.append(
+                Location(
                     topic: TopicGeneration(name: message.topic, generation: message.generation),
                     partition: record.partition(of: message), sequence: frame.sequence,
                     position: base + frame.position, size: frame.size))

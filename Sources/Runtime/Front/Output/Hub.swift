@@ -14,7 +14,7 @@ package struct Hub {
         /// The wire forms in use, with the number of connections that use each.
         fileprivate var counts: [(form: WireForm.Index, count: Int)] = []
         /// Maps the index of a connection to its position in `connections`.
-        fileprivate var places: [UInt32: UInt32] = [:]
+        fileprivate var memberIndexes: [UInt32: UInt32] = [:]
 
         /// The wire forms that the connections on the list use.
         package var formsInUse: some Sequence<WireForm.Index> { counts.lazy.map(\.form) }
@@ -22,8 +22,10 @@ package struct Hub {
         package func contains(_ connection: ConnectionID) -> Bool { position(of: connection) != nil }
 
         fileprivate func position(of connection: ConnectionID) -> Int? {
-            guard let place = places[connection.index], connections[Int(place)] == connection else { return nil }
-            return Int(place)
+            guard let memberIndex = memberIndexes[connection.index], connections[Int(memberIndex)] == connection else {
+                return nil
+            }
+            return Int(memberIndex)
         }
 
         fileprivate mutating func count(_ form: WireForm.Index, _ change: Int) {
@@ -42,8 +44,8 @@ package struct Hub {
         let index = Int(list.index)
         while lists.count <= index { lists.append(nil) }
         if lists[index] == nil { lists[index] = List() }
-        let place = UInt32(lists[index]!.connections.count)
-        guard lists[index]!.places.updateValue(place, forKey: connection.index) == nil else {
+        let memberIndex = UInt32(lists[index]!.connections.count)
+        guard lists[index]!.memberIndexes.updateValue(memberIndex, forKey: connection.index) == nil else {
             preconditionFailure("the connection is already on the list")
         }
         lists[index]!.connections.append(connection)
@@ -55,15 +57,15 @@ package struct Hub {
     /// list.
     package mutating func leave(_ list: ListID, _ connection: ConnectionID) {
         let index = Int(list.index)
-        guard index < lists.count, let place = lists[index]?.position(of: connection) else { return }
-        lists[index]!.places[connection.index] = nil
-        lists[index]!.count(lists[index]!.forms[place], -1)
+        guard index < lists.count, let memberIndex = lists[index]?.position(of: connection) else { return }
+        lists[index]!.memberIndexes[connection.index] = nil
+        lists[index]!.count(lists[index]!.forms[memberIndex], -1)
         let last = lists[index]!.connections.removeLast()
         let form = lists[index]!.forms.removeLast()
         guard last != connection else { return }
-        lists[index]!.connections[place] = last
-        lists[index]!.forms[place] = form
-        lists[index]!.places[last.index] = UInt32(place)
+        lists[index]!.connections[memberIndex] = last
+        lists[index]!.forms[memberIndex] = form
+        lists[index]!.memberIndexes[last.index] = UInt32(memberIndex)
     }
 
     /// Removes a list and all its entries.

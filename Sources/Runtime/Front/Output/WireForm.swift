@@ -108,8 +108,8 @@ extension FrontLoop {
                 continue
             }
             guard client.admit(.event(item), for: connection) else { continue }
-            let place = BranchFrame(form: form, window: client.window)
-            if let frame = frames[place] {
+            let frameKey = BranchFrame(form: form, window: client.window)
+            if let frame = frames[frameKey] {
                 client.enqueue(frame)
                 continue
             }
@@ -123,7 +123,7 @@ extension FrontLoop {
             }
             let frame = compressor.frame(
                 form.body.opcode, form.text(around: body), window: client.window, counting: &counters)
-            frames[place] = frame
+            frames[frameKey] = frame
             client.enqueue(frame)
         }
     }

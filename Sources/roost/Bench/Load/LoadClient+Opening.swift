@@ -64,9 +64,9 @@ extension LoadClient {
     }
 
     private mutating func connect(_ index: Int) throws(CommandFailure) {
-        let place = place(of: connections[index])
+        let socketAddress = socketAddress(of: connections[index])
         openingCount += 1
-        let error = connections[index].connect(to: place)
+        let error = connections[index].connect(to: socketAddress)
         guard error == 0 else {
             if error == EMFILE || error == ENFILE {
                 throw .broken("no more sockets: \(String(cString: strerror(error)))")

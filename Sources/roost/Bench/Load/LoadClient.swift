@@ -22,7 +22,7 @@ struct LoadClient: ~Copyable {
     /// The connections that have become ready since the last check.
     var becameReady: [Int] = []
 
-    private let places: [String: SocketAddress]
+    private let socketAddresses: [String: SocketAddress]
     private let topics: [String]
     private var streams: [Outgoing]
     private let buffer: UnsafeMutableRawBufferPointer
@@ -38,17 +38,17 @@ struct LoadClient: ~Copyable {
     private struct Outgoing {
         let publisher: Int
         var payload: [UInt8]
-        let place: Int
+        let stampIndex: Int
     }
 
     /// - Parameter window: the maximum number of messages in flight.
     init(_ plan: LoadPlan, _ settings: LoadSettings, window: Int) throws(CommandFailure) {
-        var places: [String: SocketAddress] = [:]
+        var socketAddresses: [String: SocketAddress] = [:]
         for address in settings.publisherAddresses + settings.subscriberAddresses {
-            places[address.description] = try SocketAddress(address)
+            socketAddresses[address.description] = try SocketAddress(address)
         }
         poller = try Poller()
-        self.places = places
+        self.socketAddresses = socketAddresses
         self.plan = plan
         self.settings = settings
         ledger = DeliveryLedger(plan, window: window)
@@ -59,7 +59,7 @@ struct LoadClient: ~Copyable {
         streams = plan.streams.enumerated().map { index, stream in
             let message = Stamp.message(stream: index, size: settings.messageSize)
             let payload = settings.wireProtocol.publish(message, to: topics[stream.topic])
-            return Outgoing(publisher: stream.publisher, payload: payload, place: Stamp.place(in: payload))
+            return Outgoing(publisher: stream.publisher, payload: payload, stampIndex: Stamp.byteIndex(in: payload))
         }
         let publishers = (0..<plan.publishers).map {
             LoadConnection(
@@ -89,11 +89,11 @@ struct LoadClient: ~Copyable {
     }
 
     /// The socket address of a connection.
-    func place(of connection: LoadConnection) -> SocketAddress {
-        guard let place = places[connection.address.description] else {
+    func socketAddress(of connection: LoadConnection) -> SocketAddress {
+        guard let socketAddress = socketAddresses[connection.address.description] else {
             preconditionFailure("every address was looked up")
         }
-        return place
+        return socketAddress
     }
 
     // MARK: Sending
@@ -105,7 +105,7 @@ struct LoadClient: ~Copyable {
         guard let number = ledger.next(stream) else { return false }
         nextStream = stream + 1 == streams.count ? 0 : stream + 1
         ledger.publishes(stream, since: since)
-        Stamp.number(number, in: &streams[stream].payload, at: streams[stream].place)
+        Stamp.number(number, in: &streams[stream].payload, at: streams[stream].stampIndex)
         let publisher = streams[stream].publisher
         FrameEncoder.frame(
             settings.wireProtocol.sendsText ? .text : .binary, streams[stream].payload[...], mask: Self.mask,

@@ -38,14 +38,15 @@ struct LoadConnection {
     var since: UInt64 = 0
 
     /// Starts to connect. Returns 0, or the error number.
-    mutating func connect(to place: SocketAddress) -> Int32 {
+    mutating func connect(to socketAddress: SocketAddress) -> Int32 {
         descriptor = socket(
-            Int32(place.family), Int32(SOCK_STREAM.rawValue) | Int32(SOCK_NONBLOCK.rawValue | SOCK_CLOEXEC.rawValue), 0)
+            Int32(socketAddress.family),
+            Int32(SOCK_STREAM.rawValue) | Int32(SOCK_NONBLOCK.rawValue | SOCK_CLOEXEC.rawValue), 0)
         guard descriptor >= 0 else { return errno }
         var yes: Int32 = 1
         setsockopt(descriptor, Int32(IPPROTO_TCP), TCP_NODELAY, &yes, socklen_t(MemoryLayout<Int32>.size))
         phase = .connecting
-        let result = place.withPointer { Glibc.connect(descriptor, $0, $1) }
+        let result = socketAddress.withPointer { Glibc.connect(descriptor, $0, $1) }
         return result == 0 || errno == EINPROGRESS ? 0 : errno
     }
 
@@ -112,12 +113,12 @@ struct SocketAddress {
         hints.ai_socktype = Int32(SOCK_STREAM.rawValue)
         var found: UnsafeMutablePointer<addrinfo>?
         let code = getaddrinfo(address.hostPort.host, "\(address.hostPort.port)", &hints, &found)
-        guard code == 0, let first = found?.pointee, let place = first.ai_addr else {
+        guard code == 0, let first = found?.pointee, let socketAddress = first.ai_addr else {
             throw .unreachable("\(address): \(String(cString: gai_strerror(code)))")
         }
         size = first.ai_addrlen
         withUnsafeMutableBytes(of: &storage) { target in
-            target.copyMemory(from: UnsafeRawBufferPointer(start: place, count: Int(first.ai_addrlen)))
+            target.copyMemory(from: UnsafeRawBufferPointer(start: socketAddress, count: Int(first.ai_addrlen)))
         }
         freeaddrinfo(found)
     }

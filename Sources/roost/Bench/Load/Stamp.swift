@@ -21,7 +21,7 @@ enum Stamp {
         var bytes = [UInt8](repeating: UInt8(ascii: "x"), count: size)
         bytes[0] = UInt8(ascii: "\"")
         bytes[1] = tilde
-        for place in 0..<4 { bytes[2 + place] = digits[stream >> (12 - 4 * place) & 0xF] }
+        for byteIndex in 0..<4 { bytes[2 + byteIndex] = digits[stream >> (12 - 4 * byteIndex) & 0xF] }
         bytes[size - 2] = end
         bytes[size - 1] = UInt8(ascii: "\"")
         number(0, in: &bytes, at: 1)
@@ -29,13 +29,13 @@ enum Stamp {
     }
 
     /// The position of the tilde in the payload of a publish.
-    static func place(in bytes: [UInt8]) -> Int {
-        guard let place = bytes.lastIndex(of: tilde) else { preconditionFailure("a publish holds its message") }
-        return place
+    static func byteIndex(in bytes: [UInt8]) -> Int {
+        guard let byteIndex = bytes.lastIndex(of: tilde) else { preconditionFailure("a publish holds its message") }
+        return byteIndex
     }
 
-    static func number(_ number: UInt32, in bytes: inout [UInt8], at place: Int) {
-        for digit in 0..<8 { bytes[place + 5 + digit] = digits[Int(number >> UInt32(28 - 4 * digit) & 0xF)] }
+    static func number(_ number: UInt32, in bytes: inout [UInt8], at byteIndex: Int) {
+        for digit in 0..<8 { bytes[byteIndex + 5 + digit] = digits[Int(number >> UInt32(28 - 4 * digit) & 0xF)] }
     }
 
     /// A message that was found in a frame.
@@ -53,26 +53,26 @@ enum Stamp {
         while position + size - 2 <= bytes.count, let base = bytes.baseAddress,
             let hit = memchr(base + position, Int32(tilde), bytes.count - position)
         {
-            let place = hit - UnsafeMutableRawPointer(mutating: base)
+            let byteIndex = hit - UnsafeMutableRawPointer(mutating: base)
             // The tilde follows the opening quote. The exclamation mark before the closing quote proves that the
             // message is complete.
-            let last = place + size - 3
+            let last = byteIndex + size - 3
             guard last < bytes.count else { return nil }
-            if bytes[last] == end, let word = word(bytes, place + 1) {
+            if bytes[last] == end, let word = word(bytes, byteIndex + 1) {
                 return Found(
                     stream: Int(word >> 32), number: UInt32(truncatingIfNeeded: word), end: last + 1)
             }
-            position = place + 1
+            position = byteIndex + 1
         }
         return nil
     }
 
     /// Parses twelve hexadecimal digits; nil if any digit is invalid.
     @inline(__always)
-    private static func word(_ bytes: UnsafeRawBufferPointer, _ place: Int) -> UInt64? {
+    private static func word(_ bytes: UnsafeRawBufferPointer, _ byteIndex: Int) -> UInt64? {
         var word: UInt64 = 0
         for offset in 0..<12 {
-            let byte = bytes[place + offset]
+            let byte = bytes[byteIndex + offset]
             // `0` to `9`, then `a` to `f`.
             let value = byte < 0x3A ? byte &- 0x30 : byte &- 0x57
             guard value < 16 else { return nil }

@@ -59,10 +59,10 @@ struct MQTTProtocol: LoadProtocol {
     /// Decodes the remaining length of a packet, and the start of its body; nil if more bytes are needed (§2.2.3).
     private func remainingLength(_ packet: ArraySlice<UInt8>) -> (length: Int, start: Int)? {
         var length = 0
-        for place in 0..<4 {
-            let index = packet.startIndex + 1 + place
+        for byteIndex in 0..<4 {
+            let index = packet.startIndex + 1 + byteIndex
             guard index < packet.endIndex else { return nil }
-            length |= Int(packet[index] & 0x7F) << (7 * place)
+            length |= Int(packet[index] & 0x7F) << (7 * byteIndex)
             if packet[index] & 0x80 == 0 { return (length, index + 1) }
         }
         return nil
