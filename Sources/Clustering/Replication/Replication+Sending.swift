@@ -181,7 +181,7 @@ extension Replication {
                 lanes[index].push.prepare(
                     chunk, snapshot: { Self.snapshot(of: turn.ledger.registry) }, tail: tail,
                     pause: settings.heldUpPause, at: turn.now)
-            else { return }
+            else { break }
             if chunk.needsSnapshot { counters.snapshotsSent += 1 }
         case .pull(let peer, let boot, let origin):
             guard let index = index(of: peer, boot), let items = lanes[index].reads.makeItems(chunk, of: origin) else {

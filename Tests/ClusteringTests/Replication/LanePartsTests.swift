@@ -188,3 +188,23 @@ struct AnnouncementProgressTests {
         #expect(told.isPending)
     }
 }
+
+@Suite("The push of a node's own records")
+struct RecordPushTests {
+    @Test("starts no read that could overtake one from before a restart")
+    func restartDuringRead() {
+        let own = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
+        let tail = RecordTail(limit: 1, coveredFrom: 100, positions: [UInt64](repeating: 1, count: Slot.count))
+        var push = RecordPush()
+        _ = push.start(from: VersionVector(), of: own, tail: tail)
+        let first = push.nextRead(of: own, byteLimit: 1, at: .zero)
+        _ = push.start(from: VersionVector(), of: own, tail: tail)
+        let early = push.nextRead(of: own, byteLimit: 1, at: .zero)
+        let isUsed = push.prepare(JournalChunk(next: 50), snapshot: { [] }, tail: tail, pause: .zero, at: .zero)
+        let second = push.nextRead(of: own, byteLimit: 1, at: .zero)
+        #expect(first != nil)
+        #expect(early == nil)
+        #expect(!isUsed)
+        #expect(second?.from == 0)
+    }
+}

@@ -156,7 +156,8 @@ package struct RecordPush {
 
     /// The next part of the log to read; nil if a read is running or the records come from memory.
     package mutating func nextRead(of own: Origin, byteLimit: Int, at now: MonotonicTime) -> JournalRead? {
-        guard case .log(let from, false) = source, now >= heldUpUntil else { return nil }
+        // The log can answer reads in any order. If this one overtook a stale read, the wrong result would be ignored.
+        guard case .log(let from, false) = source, staleReads == 0, now >= heldUpUntil else { return nil }
         source = .log(from: from, isReading: true)
         return JournalRead(origin: own, from: from, after: after, byteLimit: byteLimit)
     }
