@@ -199,4 +199,20 @@ struct EventStreamTests {
         }
         #expect(cursors == [name("chat"): Cursor([next: 3])])
     }
+
+    @Test("keeps the other positions intact when one grows or ends")
+    func editedPositions() throws {
+        let some = try stream().get()
+        let (low, high) = (Cursor([partition: 1]), Cursor([partition: 1_000_000]))
+        _ = some.live([(name("a"), low), (name("bb"), low), (name("ccc"), low)])
+        _ = some.encode(.subscriptionEnded(name("a"), .topicUnknown(name("a"))))
+        let told = try #require(some.encode(.cursor(name("ccc"), high)).map(text))
+        guard case .subscribe(let subscribe) = try stream(lastEventID: id(in: told)).get().initialRequests()[0].command,
+            case .cursors(let cursors) = subscribe.since
+        else {
+            Issue.record("no cursors")
+            return
+        }
+        #expect(cursors == [name("bb"): low, name("ccc"): high])
+    }
 }

@@ -27,7 +27,10 @@ struct EventStreamPositions {
     private var positions: [Position] = []
     private var indexes: [TopicName: Int] = [:]
     private var origins: [Origin] = []
-    private var byteCount = 0
+    /// All positions, encoded and in order. Every event needs them, so they are edited in place and not rebuilt.
+    private var encoded: [UInt8] = []
+    /// The size of each position in `encoded`.
+    private var sizes: [Int] = []
     private var changeCount: UInt64 = 0
     /// The latest timestamp of any message sent so far. Initially, the stream's start time.
     private var time: WallTime
@@ -39,8 +42,6 @@ struct EventStreamPositions {
         var cursor: Cursor
         /// The value of `changeCount` at the last change.
         var lastChange: UInt64
-        /// The encoded position.
-        var bytes: [UInt8] = []
     }
 
     /// - Parameter time: when the stream started.
@@ -82,11 +83,14 @@ struct EventStreamPositions {
             index = positions.count
             indexes[topic] = index
             positions.append(Position(topic: topic, cursor: Cursor(), lastChange: changeCount))
+            sizes.append(0)
         }
         positions[index].lastChange = changeCount
         body(&positions[index].cursor)
         write(index)
-        while positions.count > Self.topicLimit || byteCount + origins.count * 16 > Self.byteLimit { removeOldest() }
+        while positions.count > Self.topicLimit || encoded.count + origins.count * 16 > Self.byteLimit {
+            removeOldest()
+        }
     }
 
     private mutating func write(_ index: Int) {
@@ -99,8 +103,13 @@ struct EventStreamPositions {
             writer.varint(UInt64(partition.generation))
             writer.varint(offset)
         }
-        byteCount += writer.bytes.count - positions[index].bytes.count
-        positions[index].bytes = writer.bytes
+        replaceEncoding(at: index, with: writer.bytes)
+    }
+
+    private mutating func replaceEncoding(at index: Int, with bytes: [UInt8]) {
+        let start = sizes[..<index].reduce(0, +)
+        encoded.replaceSubrange(start..<start + sizes[index], with: bytes)
+        sizes[index] = bytes.count
     }
 
     private mutating func number(of origin: Origin) -> Int {
@@ -128,19 +137,22 @@ struct EventStreamPositions {
     }
 
     private mutating func remove(at index: Int) {
-        byteCount -= positions[index].bytes.count
         indexes[positions[index].topic] = nil
         let last = positions.removeLast()
+        let lastSize = sizes.removeLast()
+        let lastBytes = Array(encoded.suffix(lastSize))
+        encoded.removeLast(lastSize)
         guard index < positions.count else { return }
         positions[index] = last
         indexes[last.topic] = index
+        replaceEncoding(at: index, with: lastBytes)
     }
 
     /// Returns the id.
     ///
     /// - Parameter isWhole: whether all subscriptions are active. If not, the id says that topics are left out.
     func text(isWhole: Bool) -> String {
-        var writer = ByteWriter(reservingCapacity: byteCount + origins.count * 16 + 24)
+        var writer = ByteWriter(reservingCapacity: encoded.count + origins.count * 16 + 24)
         writer.u8(Self.formatVersion)
         writer.u8(isIncomplete || !isWhole ? 1 : 0)
         writer.varint(UInt64(clamping: time.milliseconds))
@@ -150,7 +162,7 @@ struct EventStreamPositions {
             writer.u64(origin.epoch.rawValue)
         }
         writer.varint(UInt64(positions.count))
-        for position in positions { writer.raw(position.bytes) }
+        writer.raw(encoded)
         return base64URLEncode(writer.bytes)
     }
 

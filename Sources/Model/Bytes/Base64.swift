@@ -18,7 +18,12 @@ package func base64Encode(_ bytes: [UInt8]) -> String {
 package func base64URLEncode(_ bytes: [UInt8]) -> String {
     String(unsafeUninitializedCapacity: (bytes.count * 4 + 2) / 3) { text in
         var encoder = Base64URLEncoder(text)
-        for byte in bytes { encoder.append(byte) }
+        var index = 0
+        while index + 3 <= bytes.count {
+            encoder.appendGroup(bytes[index], bytes[index + 1], bytes[index + 2])
+            index += 3
+        }
+        for byte in bytes[index...] { encoder.append(byte) }
         return encoder.flush()
     }
 }
@@ -43,6 +48,17 @@ package struct Base64URLEncoder {
             held -= 6
             write(bits &>> held)
         }
+    }
+
+    /// Appends three bytes as four characters. No bits may be left over from earlier bytes.
+    @inline(__always)
+    fileprivate mutating func appendGroup(_ first: UInt8, _ second: UInt8, _ third: UInt8) {
+        let high = UInt64(first) << 8 | UInt64(second)
+        let group = high << 8 | UInt64(third)
+        write(group >> 18)
+        write(group >> 12)
+        write(group >> 6)
+        write(group)
     }
 
     /// Appends eight bytes, most significant first.
