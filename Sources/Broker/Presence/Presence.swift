@@ -6,6 +6,9 @@ import Model
 /// members directly. It announces each change and waits for the announcement to come back, so that all loops see the
 /// events in the same order.
 package struct Presence {
+    /// How often a connection can start typing. Each start and each stop goes to all observers.
+    private static let typingRate = (burst: 50, perSecond: 10)
+
     private let settings: ShardSettings
     /// The topics in which each connection is a member, and its state there.
     private var members: [ConnectionID: [TopicName: PresenceEntry]] = [:]
@@ -20,6 +23,8 @@ package struct Presence {
     /// The connections whose users are typing.
     private var typists: [ConnectionID: Typist] = [:]
     private var typistsOfTopics: [TopicName: ConnectionList] = [:]
+    /// The rate limiter of each open connection that has typed.
+    private var typingStarts: [ConnectionID: TokenBucket] = [:]
 
     private struct Typist {
         let session: String
@@ -148,13 +153,18 @@ package struct Presence {
 
     /// Records that the user is typing. Announces it unless the user was already typing in this topic.
     ///
-    /// - Returns: false if the user is typing in too many topics.
+    /// - Returns: false if the user is typing in too many topics, or starts too often.
     package mutating func startTyping(
         _ name: TopicName, _ state: [UInt8], _ participant: Participant, _ turn: inout Turn
     ) -> Bool {
         let (connection, session) = (participant.connection, participant.session)
         let own = typists[connection]?.topics ?? [:]
-        guard own[name] != nil || own.count < settings.typingsPerConnection else { return false }
+        if own[name] == nil {
+            let (rate, now) = (Self.typingRate, turn.now.monotonic)
+            let full = TokenBucket(burst: rate.burst, perSecond: rate.perSecond, at: now)
+            guard own.count < settings.typingsPerConnection, typingStarts[connection, default: full].tryAcquire(at: now)
+            else { return false }
+        }
         typists[connection, default: Typist(session: session)].topics[name] = turn.now.monotonic
         guard own[name] == nil else { return true }
         typistsOfTopics[name].append(connection)
@@ -189,7 +199,7 @@ package struct Presence {
 
     /// Clears all typing indicators of a closing connection. Its subscriptions are removed separately.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
-        guard !typists.isEmpty else { return }
+        guard typingStarts.removeValue(forKey: connection) != nil else { return }
         for name in typists[connection]?.topics.keys.sorted() ?? [] { stopTyping(name, connection, &turn) }
     }
 

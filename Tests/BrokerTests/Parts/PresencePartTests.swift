@@ -81,4 +81,17 @@ struct PresencePartTests {
         presence.closed(.number(1), &turn)
         #expect(turn.words.dropFirst(2) == ["remove typing room s1", "remove typing hall s1"])
     }
+
+    @Test("limits how often a connection starts typing")
+    func typingFlood() {
+        var presence = Presence(settings: ShardSettings())
+        for (seconds, starts) in [(0, 50), (1, 10)] {
+            var turn = Turn(after: .seconds(seconds))
+            for _ in 0..<100 {
+                _ = presence.startTyping(room, [], Participant(1), &turn)
+                presence.stopTyping(room, .number(1), &turn)
+            }
+            #expect(turn.words.count == 2 * starts)
+        }
+    }
 }
