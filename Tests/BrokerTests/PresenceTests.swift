@@ -199,4 +199,17 @@ struct PresenceTests {
         bench.tellPresence([.set(key, PresenceEntry(user: "bob", since: WallTime(milliseconds: 1)))])
         #expect(bench.lines(client).isEmpty)
     }
+
+    @Test("keeps a reserve for other users when one user has reached the loop's limit")
+    func reserve() {
+        let bench = bench { $0.presences = 20 }
+        for index in UInt32(0)..<20 { _ = join(bench, index) }
+        var admitted: [String] = []
+        for (index, user) in ["alice", "b", "b", "c", "d", "e", "f", "g"].enumerated() {
+            let client = bench.open(UInt32(20 + index), Principal(user: user, roles: ["user"]))
+            bench.send(.follow("room", presence: .member), from: client)
+            if !bench.announced().isEmpty { admitted.append(user) }
+        }
+        #expect(admitted == ["b", "c", "d", "e", "f"])
+    }
 }

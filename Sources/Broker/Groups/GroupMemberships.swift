@@ -10,7 +10,7 @@ package struct GroupMemberships {
     /// Per-connection state. Only group members have an entry, because most connections never join a group.
     private var clients: [ConnectionID: Client] = [:]
     /// The number of memberships that this loop has announced.
-    package private(set) var announcedCount = 0
+    private(set) var counts = AnnouncementCounts<ConnectionID>()
 
     private struct Client {
         var groups: [TopicName: Membership] = [:]
@@ -46,7 +46,7 @@ package struct GroupMemberships {
     /// Checks the presence limits before a connection joins a queue group. Returns nil if there is room, or if the
     /// connection is already in a group on this topic.
     ///
-    /// - Parameter announced: the total number of presence entries, of any kind, that this loop has announced.
+    /// - Parameter announced: how many of this loop's presence entries, of any kind, count against its limit.
     package func refusal(_ topic: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
         if clients[connection]?.groups[topic] != nil { return nil }
         let limit = settings.presencesPerConnection
@@ -62,7 +62,7 @@ package struct GroupMemberships {
         ).encoded
         let before = clients[connection]?.groups[topic]
         guard before?.announcement != announcement else { return }
-        if before == nil { announcedCount += 1 }
+        if before == nil { counts.add(to: connection, user: participant.user) }
         if before?.key == key {
             clients[connection]!.groups[topic]!.announcement = announcement
             clients[connection]!.groups[topic]!.ackTimeout = max(before!.ackTimeout, ackTimeout)
@@ -88,7 +88,7 @@ package struct GroupMemberships {
     /// Removes a connection from its group in a topic. Messages that it has not acknowledged go to other members.
     package mutating func leave(_ topic: TopicName, _ participant: Participant, _ turn: inout Turn) {
         guard !clients.isEmpty, clients[participant.connection]?.groups[topic] != nil else { return }
-        announcedCount -= 1
+        counts.remove(from: participant.connection)
         edit(participant.connection) { client in
             client.groups[topic] = nil
             client.work.removeAll(of: topic)

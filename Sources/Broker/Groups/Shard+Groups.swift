@@ -95,7 +95,8 @@ extension Shard {
                 of: key, to: principal.user, isManager: isManager, isAdmin: access.isAdmin(principal))
             if let refusal { return refusal }
         }
-        return memberships.refusal(name, sessions[sessionIndex].connection, announced: announcedCount)
+        let announced = announcedCount(for: sessions[sessionIndex].principal.user)
+        return memberships.refusal(name, sessions[sessionIndex].connection, announced: announced)
     }
 
     /// Makes sure that the record of a group with acknowledgements is durable before a member joins. For a new group,

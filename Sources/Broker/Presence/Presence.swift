@@ -12,8 +12,8 @@ package struct Presence {
     private let settings: ShardSettings
     /// The topics in which each connection is a member, and its state there.
     private var members: [ConnectionID: [TopicName: PresenceEntry]] = [:]
-    /// The total number of entries in `members`, across all connections.
-    package private(set) var announcedCount = 0
+    /// The number of entries in `members`.
+    private(set) var counts = AnnouncementCounts<ConnectionID>()
     /// The connections that receive presence events of a topic, in the order in which they subscribed.
     private var observers: [TopicName: ConnectionList] = [:]
     /// The member counts to send for large topics. In these topics, clients get the count instead of individual events.
@@ -34,11 +34,13 @@ package struct Presence {
 
     package init(settings: ShardSettings) { self.settings = settings }
 
+    package var announcedCount: Int { counts.total }
+
     // MARK: Members
 
     /// Checks the presence options of a subscription. Returns nil if they are allowed.
     ///
-    /// - Parameter announced: the total number of presence entries, of any kind, that this loop has announced.
+    /// - Parameter announced: how many of this loop's presence entries, of any kind, count against its limit.
     package func refusal(
         of filter: TopicFilter, _ options: Command.PresenceOptions, _ connection: ConnectionID, announced: Int
     ) -> Refusal? {
@@ -67,7 +69,7 @@ package struct Presence {
         guard options != .typing, let name = filter.exact else { return }
         if !channel.occupancy.contains(.observesUsers) { observers[name].append(connection) }
         guard options == .member else { return }
-        announcedCount += 1
+        counts.add(to: connection, user: participant.user)
         let identity = channel.identity ?? MemberIdentity(user: participant.user, state: [])
         let entry = PresenceEntry(user: identity.user, since: turn.now.wall, state: identity.state)
         announce(name, entry, participant, &turn)
@@ -86,7 +88,7 @@ package struct Presence {
         observers[name].remove(connection)
         guard options == .member, !keepsMember, members[connection]?.removeValue(forKey: name) != nil else { return }
         if members[connection]?.isEmpty == true { members[connection] = nil }
-        announcedCount -= 1
+        counts.remove(from: connection)
         turn.emit(.announce([.remove(PresenceKey(.member, in: name, connection: participant.session))]))
     }
 

@@ -22,7 +22,7 @@ package struct RequestRouter {
     /// Per-connection state. Only requesters and responders have an entry, because most connections are neither.
     private var clients: [ConnectionID: Client] = [:]
     /// The number of responders that this loop has announced.
-    package private(set) var announcedCount = 0
+    private(set) var counts = AnnouncementCounts<ConnectionID>()
 
     private struct Client {
         /// The topics whose requests this client answers. The value says whether the subscription is active, so that
@@ -43,6 +43,8 @@ package struct RequestRouter {
         self.location = location
         quota = RequestQuota(count: settings.requests, bytes: settings.requestBytes)
     }
+
+    package var announcedCount: Int { counts.total }
 
     // MARK: Asking
 
@@ -284,7 +286,7 @@ package struct RequestRouter {
     /// Checks the presence limits before a connection becomes a responder. Returns nil if there is room, or if the
     /// connection already responds on this topic.
     ///
-    /// - Parameter announced: the total number of presence entries, of any kind, that this loop has announced.
+    /// - Parameter announced: how many of this loop's presence entries, of any kind, count against its limit.
     package func registrationRefusal(_ name: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
         if clients[connection]?.registrations[name] != nil { return nil }
         let limit = settings.presencesPerConnection
@@ -296,7 +298,7 @@ package struct RequestRouter {
     package mutating func registerResponder(_ name: TopicName, _ participant: Participant, _ turn: inout Turn) {
         guard clients[participant.connection]?.registrations[name] == nil else { return }
         clients[participant.connection, default: Client()].registrations[name] = false
-        announcedCount += 1
+        counts.add(to: participant.connection, user: participant.user)
         let address = ConnectionAddress(participant, at: location)
         let entry = PresenceEntry(user: participant.user, since: turn.now.wall, state: address.announcement)
         turn.emit(.announce([.set(PresenceKey(.responder, in: name, connection: participant.session), entry)]))
@@ -312,7 +314,7 @@ package struct RequestRouter {
     package mutating func unregisterResponder(_ name: TopicName, _ participant: Participant, _ turn: inout Turn) {
         let (connection, session) = (participant.connection, participant.session)
         guard !clients.isEmpty, clients[connection]?.registrations[name] != nil else { return }
-        announcedCount -= 1
+        counts.remove(from: connection)
         for number in clients[connection]!.open.numbers(of: name) {
             let id = clients[connection]!.open[number]!.id
             turn.emit(.peerMessage(.unanswered(id, .gone, from: session), to: id.origin.node, loop: id.loop))

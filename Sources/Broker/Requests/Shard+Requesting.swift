@@ -28,12 +28,16 @@ extension Shard {
             return .invalidMessage("\"respond\" needs a topic's name: \"\(filter)\" is a wildcard")
         }
         if let topic = topics.index(of: name), let refusal = answerRefusal(sessionIndex, topic) { return refusal }
-        return requests.registrationRefusal(name, sessions[sessionIndex].connection, announced: announcedCount)
+        let announced = announcedCount(for: sessions[sessionIndex].principal.user)
+        return requests.registrationRefusal(name, sessions[sessionIndex].connection, announced: announced)
     }
 
     /// How many presence entries this loop has announced: members of topics, responders, and members of queue groups.
-    var announcedCount: Int {
-        presence.announcedCount + requests.announcedCount + memberships.announcedCount + sharing.announcedCount
+    /// The reserve that is open to this user is subtracted.
+    func announcedCount(for user: String) -> Int {
+        let total = presence.announcedCount + requests.announcedCount + memberships.counts.total + sharing.counts.total
+        let own = presence.counts[user] + requests.counts[user] + memberships.counts[user] + sharing.counts[user]
+        return max(0, total - presenceReserve(beyond: settings.presences, forUserWith: own))
     }
 
     /// Handles the timeouts that expire at this time.

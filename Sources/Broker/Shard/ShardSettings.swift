@@ -71,6 +71,7 @@ package struct ShardSettings: Sendable {
     /// How often clients get the member count of a topic that exceeds ``listedMembers``; default once per second.
     package var presenceCountDelay: Duration = .seconds(1)
     /// The maximum number of presence members, responders and group members that a loop announces; default 20,000.
+    /// Another quarter is reserved for users who hold few of them.
     package var presences = 20_000
     /// The maximum number of topics in which a connection can be present; default 1,000.
     package var presencesPerConnection = 1_000

@@ -42,7 +42,8 @@ extension Shard {
             if let refusal = identityRefusal(channel.identity) { throw refusal }
             selector = try wanted.get()
             if let refusal = selectorRefusal(selector, sessionIndex) { throw refusal }
-            if let refusal = presence.refusal(of: filter, command.presence, connection, announced: announcedCount) {
+            let announced = announcedCount(for: sessions[sessionIndex].principal.user)
+            if let refusal = presence.refusal(of: filter, command.presence, connection, announced: announced) {
                 throw refusal
             }
             if let refusal = groupRefusal(filter, command, sessionIndex) { throw refusal }

@@ -6,8 +6,7 @@ struct ConsumerGroups {
     private var groupsOfMembers: [String: ConsumerKey] = [:]
     /// When each member on this loop joined.
     private var announced: [PresenceKey: WallTime] = [:]
-
-    var announcedCount: Int { announced.count }
+    private(set) var counts = AnnouncementCounts<PresenceKey>()
 
     var dispatchers: [ConsumerID] { groups.values.compactMap(\.dispatcher).sorted() }
 
@@ -19,11 +18,12 @@ struct ConsumerGroups {
     /// Announces a member on this loop, or its new permissions.
     mutating func announce(_ key: PresenceKey, user: String, state: [UInt8], _ turn: inout Turn) {
         let since = announced[key] ?? turn.now.wall
-        announced[key] = since
+        if announced.updateValue(since, forKey: key) == nil { counts.add(to: key, user: user) }
         turn.emit(.announce([.set(key, PresenceEntry(user: user, since: since, state: state))]))
     }
 
     mutating func withdraw(_ key: PresenceKey, _ turn: inout Turn) {
+        counts.remove(from: key)
         if announced.removeValue(forKey: key) != nil { turn.emit(.announce([.remove(key)])) }
     }
 

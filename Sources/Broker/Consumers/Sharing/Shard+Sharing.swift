@@ -22,7 +22,8 @@ extension Shard {
         guard sharing[member.group]?.count ?? 0 < ConsumerLimits.membersPerGroup else {
             return .presenceLimit(ConsumerLimits.membersPerGroup)
         }
-        return announcedCount < settings.presences ? nil : .presenceLimit(settings.presences)
+        return announcedCount(for: member.principal.user) < settings.presences
+            ? nil : .presenceLimit(settings.presences)
     }
 
     /// How many unacknowledged messages a consumer takes from one group.
@@ -43,7 +44,8 @@ extension Shard {
         consumer.subscriptions.setMembership(key, of: id)
         let state = member.encoded
         // These limits were checked at `subscribe`, but a resume or a new token can exceed them.
-        guard state.count <= ConsumerLimits.announcementBytes, known != nil || announcedCount < settings.presences
+        guard state.count <= ConsumerLimits.announcementBytes,
+            known != nil || announcedCount(for: member.principal.user) < settings.presences
         else {
             notify(consumer, .refused(.presenceLimit(settings.presences)), &turn)
             return sharing.withdraw(key, &turn)

@@ -1,0 +1,35 @@
+/// Counts presence entries, in total and for each user.
+///
+/// Each entry has a holder, such as a connection. A holder can change its user, so all its entries count for the user
+/// who added the latest one.
+struct AnnouncementCounts<Holder: Hashable> {
+    private(set) var total = 0
+    private var holders: [Holder: (user: String, count: Int)] = [:]
+    private var users: [String: Int] = [:]
+
+    subscript(user: String) -> Int { users[user] ?? 0 }
+
+    mutating func add(to holder: Holder, user: String) {
+        let before = holders[holder] ?? (user: user, count: 0)
+        holders[holder] = (user, before.count + 1)
+        change(user, by: before.count + 1)
+        change(before.user, by: -before.count)
+    }
+
+    mutating func remove(from holder: Holder) {
+        guard let before = holders[holder] else { return }
+        holders[holder] = before.count > 1 ? (before.user, before.count - 1) : nil
+        change(before.user, by: -1)
+    }
+
+    private mutating func change(_ user: String, by difference: Int) {
+        let count = self[user] + difference
+        users[user] = count > 0 ? count : nil
+        total += difference
+    }
+}
+
+/// How far a user who holds `count` presence entries may exceed a limit that all users share.
+///
+/// One user can reach such a limit alone. So another quarter is reserved for users who hold less than a twentieth.
+func presenceReserve(beyond limit: Int, forUserWith count: Int) -> Int { count < limit / 20 ? limit / 4 : 0 }
