@@ -175,6 +175,21 @@ def test_a_request_fails_when_the_responders_node_dies_and_the_next_one_succeeds
     assert parts(requester, 1)[0]["data"] == 42
 
 
+def test_a_responder_that_was_paused_for_a_burst_of_replies_continues(three, connect_client, topic):
+    requester, responder = connect_client(three[0]), connect_client(three[2])
+    requester.create(topic)
+    three.await_equal_vectors()
+    responder.subscribe(topic, respond=True)
+    waiting = ask(requester, topic, 1)
+    reply_to = next_request(responder)["replyTo"]
+    messages = [f"{number:100000}" for number in range(30)]  # the node pauses after each MiB
+    for message in messages:
+        responder.send({"method": "reply", "attributes": {"replyTo": reply_to, "message": message, "done": False}})
+    responder.ask("reply", replyTo=reply_to, done=True)
+    assert waiting()["replies"] == 30
+    assert [each["data"] for each in parts(requester, 30)] == messages
+
+
 def test_a_request_fails_if_its_reply_is_lost_with_the_responders_node(fresh_three, connect_client):
     """The responder's node accepts the reply, but dies before it can forward it. The requester must get an error."""
     connect_client(fresh_three[0]).create(WORK)

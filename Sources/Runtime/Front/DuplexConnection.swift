@@ -22,6 +22,8 @@ class DuplexConnection: ClientConnection {
     /// Timer for steps that the dialect has scheduled.
     private var dueTimer: DueTimer?
     private var isPausedByDialect = false
+    /// Whether reading is paused because of ``QueuedReplies``.
+    private(set) var awaitsControlPlane = false
     /// The token that the node created for the client's password; nil if the client sent none.
     private var loginToken: String?
 
@@ -39,8 +41,24 @@ class DuplexConnection: ClientConnection {
 
     func submit(_ requests: inout [(connection: ConnectionID, request: Request)]) {
         guard !requests.isEmpty, stage == .open else { return }
+        let replyBytes = loop.queuedReplies.bytes
         loop.submit(requests)
         requests = []
+        if loop.queuedReplies.isFull, loop.queuedReplies.bytes > replyBytes { awaitControlPlane() }
+    }
+
+    private func awaitControlPlane() {
+        guard !awaitsControlPlane, stage == .open, let connection else { return }
+        awaitsControlPlane = true
+        setReading(false)
+        loop.services.afterSending { [port = loop.port] in
+            port.run { loop in
+                loop.queuedReplies = QueuedReplies()
+                guard let client = loop.client(connection) as? DuplexConnection else { return }
+                client.awaitsControlPlane = false
+                if client.stage == .open, client.mayRead { client.setReading(true) }
+            }
+        }
     }
 
     // MARK: Steps of the dialect
@@ -167,7 +185,10 @@ class DuplexConnection: ClientConnection {
     }
 
     /// Whether the node may read from the client's socket.
-    var mayRead: Bool { !isHeld && !isPausedByDialect && !isMoving && unreadReplies <= loop.settings.unreadReplyLimit }
+    var mayRead: Bool {
+        !isHeld && !isPausedByDialect && !awaitsControlPlane && !isMoving
+            && unreadReplies <= loop.settings.unreadReplyLimit
+    }
 
     override func hasRoom() {
         let wasReading = mayRead

@@ -37,6 +37,7 @@ extension FrontLoop {
         case .confirmAnnouncements(let id):
             services.confirmAnnouncements(loop: index) { [port] in port.run { $0.interestConfirmed(id) } }
         case .peerMessage(let peerMessage, let node, let loop):
+            if case .reply(_, let payload, _, _) = peerMessage { queuedReplies.add(payload) }
             services.send(peerMessage, to: node, loop: loop, from: index)
         case .presence(let id, let topic, let limit):
             services.presence(of: topic, limit: limit) { [port] result in port.run { $0.presenceListed(id, result) } }

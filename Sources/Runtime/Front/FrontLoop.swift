@@ -43,6 +43,7 @@ package final class FrontLoop {
     var queries: [QueryID: any QueryHandle] = [:]
     /// Sends the node's webhooks; nil except on the first loop of a node that has any.
     var webhooks: WebhookDriver?
+    var queuedReplies = QueuedReplies()
     private var shard: Shard
     let ledger: any Ledger
     private var effects: [ShardEffect] = []

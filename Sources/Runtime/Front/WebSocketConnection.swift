@@ -75,6 +75,7 @@ final class WebSocketConnection: DuplexConnection {
 
     private func decodePostponed() {
         guard stage != .closed else { return }
+        guard !awaitsControlPlane else { return decodePostponed(at: .now() + Self.turnPause) }
         guard loop.postponedInputResumes <= .now() else { return decodePostponed(at: loop.postponedInputResumes) }
         let bytes = postponed
         postponed = []

@@ -76,6 +76,8 @@ extension Engine: NodeServices {
         }
     }
 
+    package func afterSending(_ done: @escaping @Sendable () -> Void) { control.ask({ _ in true }) { _ in done() } }
+
     /// Delivers a peer's message to a local event loop. If `peer` is nil, returns an undeliverable message to the loop
     /// that sent it.
     package func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?) {

@@ -42,6 +42,9 @@ package protocol NodeServices: Sendable {
     /// be sent, the sender gets it back through ``FrontPort/returnUndelivered(_:)``.
     func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int)
 
+    /// Calls `done` when the control plane has processed all messages sent so far. It does not wait for peers.
+    func afterSending(_ done: @escaping @Sendable () -> Void)
+
     /// Lists who is present in a topic on all nodes. Returns only the count if there are more than `limit`. Includes
     /// everything announced before this call.
     func presence(

@@ -181,6 +181,8 @@ final class LoneNode: NodeServices {
 
     func send(_ peerMessage: PeerMessage, to node: NodeID, loop: Int, from sender: Int) {}
 
+    func afterSending(_ done: @escaping @Sendable () -> Void) { done() }
+
     func presence(
         of topic: TopicName, limit: Int, reply: @escaping @Sendable (Result<PresenceList, Refusal>) -> Void
     ) { reply(.success(PresenceList(members: [], count: 0))) }
