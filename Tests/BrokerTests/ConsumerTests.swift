@@ -172,4 +172,16 @@ struct ConsumerTests {
         }
         #expect(refusals == [false, true, false, true])
     }
+
+    @Test("waits between two saves of a large record")
+    func pacedSaves() {
+        let client = open(0)
+        send(.setState([UInt8](repeating: 1, count: 65_536)), from: client)
+        replicate()
+        let before = bench.ledger.sequence
+        send(.setState([UInt8](repeating: 2, count: 65_536)), from: client)
+        #expect(bench.ledger.sequence == before)
+        bench.wait(.milliseconds(25))
+        #expect(bench.ledger.sequence == before + 1)
+    }
 }

@@ -16,6 +16,9 @@ struct ConsumerSaves {
     /// The delay of a save that nobody waits for. Each 64 KiB of the record adds the same delay again.
     private static let lazyDelay: Duration = .seconds(1)
     private static let retryDelay: Duration = .seconds(1)
+    /// The minimum time between two saves, for each full 64 KiB of the record. A request of a few bytes can cause a
+    /// save, and every node must then store the whole record.
+    private static let spacing: Duration = .milliseconds(25)
 
     let isEnabled: Bool
     private let id: ConsumerID
@@ -41,13 +44,14 @@ struct ConsumerSaves {
         schedule(at: turn.now.monotonic + Self.lazyDelay * (1 + lastSize >> 16), &turn)
     }
 
-    /// Schedules a save for the end of the current batch of inputs.
+    /// Schedules a save for the end of the current batch of inputs, or later if the record is large.
     mutating func saveSoon(then action: Action? = nil, _ turn: inout Turn) {
         if let action { waiting.append(action) }
         schedule(at: turn.now.monotonic, &turn)
     }
 
-    mutating func started(size: Int, through serial: UInt64) {
+    mutating func started(size: Int, through serial: UInt64, at now: MonotonicTime) {
+        earliest = now + Self.spacing * (size >> 16)
         (inFlight, waiting, dueAt, lastSize) = (waiting + [.send(through: serial)], [], .distantFuture, size)
     }
 

@@ -235,7 +235,7 @@ extension Shard {
         case .save:
             guard !consumer.saves.isInFlight else { return }
             let (snapshot, serial) = consumer.snapshot(isFinal: false)
-            consumer.saves.started(size: snapshot.progress.count, through: serial)
+            consumer.saves.started(size: snapshot.progress.count, through: serial, at: turn.now.monotonic)
             turn.send(.save(consumer.key, consumer.address, snapshot), toDirectoryOf: location.origin)
         }
     }
