@@ -184,4 +184,16 @@ struct ConsumerTests {
         bench.wait(.milliseconds(25))
         #expect(bench.ledger.sequence == before + 1)
     }
+
+    @Test("needs more than the right to read to join a group on a wildcard")
+    func wildcardGroup() {
+        let client = open(0)
+        for actions in [[.read], [.read, .consume]] as [[AccessAction]] {
+            let policy = AccessPolicy(roles: ["user": [Grant(actions, on: [.everything])]])
+            bench.run { $0.setAccess(policy, into: &$1) }
+            send(.subscribe([.init(.init(filter("jobs/#"), group: "g"), guarantee: .atLeastOnce)]), from: client)
+            let hasJoined = !bench.announced(echoing: false).isEmpty
+            #expect(hasJoined == actions.contains(.consume))
+        }
+    }
 }

@@ -154,6 +154,14 @@ package struct AccessPolicy: Equatable, Sendable {
         return isAdmin(principal) || hasGrant ? nil : refusal(.read, filter.text, principal)
     }
 
+    /// The reason why `principal` may not join a group on a wildcard; nil if it may. In addition to `read`, a role must
+    /// grant `consume` or `write` on some topic. Each matching topic is checked separately.
+    func wildcardGroupRefusal(_ filter: TopicFilter, for principal: Principal) -> Refusal? {
+        let hasGrant = grants(of: principal).contains { $0.actions.contains(.consume) || $0.actions.contains(.write) }
+        guard isAdmin(principal) || hasGrant else { return refusal(.consume, filter.text, principal) }
+        return wildcardRefusal(filter, for: principal)
+    }
+
     /// The reason why `principal` may not see the metrics of the node and the cluster; nil if it may.
     ///
     /// A role must grant `monitor`, on any topic. If the token has a `topics` claim, its `read` entries must contain

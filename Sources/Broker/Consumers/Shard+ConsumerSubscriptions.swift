@@ -86,6 +86,8 @@ extension Shard {
                     of: id.group == nil ? .read : .consume, on: name,
                     topics[name].map(readDefinition) ?? access.expectedDefinition(of: name, for: principal),
                     for: principal)
+            } else if id.group != nil {
+                access.wildcardGroupRefusal(id.filter, for: principal)
             } else {
                 access.wildcardRefusal(id.filter, for: principal)
             }

@@ -48,6 +48,7 @@ struct ConsumerGroups {
 struct ConsumerGroup {
     private let key: ConsumerKey
     private var members: [String: SharingMember] = [:]
+    private var counts = AnnouncementCounts<String>()
     /// No node is preferred, so that members on all nodes get a share.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
@@ -69,12 +70,18 @@ struct ConsumerGroup {
 
     var count: Int { members.count }
 
+    func hasRoom(for user: String) -> Bool {
+        let limit = ConsumerLimits.membersPerGroup
+        return count < limit + presenceReserve(beyond: limit, forUserWith: counts[user])
+    }
+
     var oldestMember: SharingMember? { members.min { ($0.value.since, $0.key) < ($1.value.since, $1.key) }?.value }
 
     func hasMember(where isAllowed: (Principal) -> Bool) -> Bool { members.values.contains { isAllowed($0.principal) } }
 
     fileprivate mutating func insert(_ member: SharingMember, named name: String, _ turn: inout Turn) {
         guard members.updateValue(member, forKey: name) == nil else { return }
+        counts.add(to: name, user: member.principal.user)
         // The load balancer uses only the node and the session of an address.
         let address = ConnectionAddress(
             node: member.address.origin.node, loop: member.address.loop,
@@ -85,6 +92,7 @@ struct ConsumerGroup {
 
     fileprivate mutating func remove(_ name: String) {
         members[name] = nil
+        counts.remove(from: name)
         loads.remove(name)
         paused.remove(name)
     }

@@ -19,7 +19,7 @@ extension Shard {
         if let state = id.filter.exact.flatMap({ topics[$0] }), !state.isShareable {
             return .notSupported("topic \"\(state.name)\" cannot be shared: \"group\" goes with ordinary streams")
         }
-        guard sharing[member.group]?.count ?? 0 < ConsumerLimits.membersPerGroup else {
+        guard sharing[member.group]?.hasRoom(for: member.principal.user) ?? true else {
             return .presenceLimit(ConsumerLimits.membersPerGroup)
         }
         return announcedCount(for: member.principal.user) < settings.presences
