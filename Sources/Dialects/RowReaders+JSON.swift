@@ -20,13 +20,13 @@ extension RowDraft.Readers {
         let (users, groups) = (try Self.names(view["users"]), try Self.names(view["groups"]))
         guard users.count + groups.count <= RowReaders.limit else {
             throw .invalidMessage(
-                "\"readers\" names \(users.count + groups.count) users and groups; a row has at most \(RowReaders.limit)"
+                "\"readers\" names \(users.count + groups.count) users and groups; the limit is \(RowReaders.limit)"
             )
         }
         let readers = RowReaders(users: users, groups: groups)
         guard readers.byteCount <= RowReaders.byteLimit else {
             throw .invalidMessage(
-                "the names in \"readers\" have \(readers.byteCount) bytes together; a row has at most \(RowReaders.byteLimit)"
+                "the names in \"readers\" total \(readers.byteCount) bytes; the limit is \(RowReaders.byteLimit)"
             )
         }
         self = .changed(readers)
@@ -37,7 +37,7 @@ extension RowDraft.Readers {
         guard view.kind == .array else { throw wrong }
         var names: [String] = []
         let elements = try view.elements(upTo: RowReaders.limit) {
-            "\"readers\" names \($0) users or groups; a row has at most \(RowReaders.limit)"
+            "\"readers\" names \($0) users or groups; the limit is \(RowReaders.limit)"
         }
         for element in elements {
             guard let name = element.string, !name.isEmpty, name.utf8.count <= 255 else { throw wrong }
@@ -47,6 +47,6 @@ extension RowDraft.Readers {
     }
 
     private static let wrong = Refusal.invalidMessage(
-        "\"readers\" must be {\"users\": [\"ann\"], \"groups\": [\"staff\"]}, either of them, or null for all who may read "
-            + "the table")
+        "\"readers\" must be {\"users\": [\"ann\"], \"groups\": [\"staff\"]}, one of the two, or null for all "
+            + "readers of the table")
 }

@@ -54,6 +54,6 @@ struct BranchTests {
         bench.create("t")
         let branch = bench.branch(1, of: bench.open(0, nil))
         bench.send(.subscribe(Command.Subscribe(filters: [TopicFilter(topic("t"))])), from: branch)
-        #expect(bench.lines(branch) == ["refused AUTH_REQUIRED: authentication is required: give a token"])
+        #expect(bench.lines(branch) == ["refused AUTH_REQUIRED: authentication is required: send a token"])
     }
 }

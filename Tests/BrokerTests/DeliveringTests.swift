@@ -99,7 +99,9 @@ struct DeliveringTests {
         bench.create("t")
         let client = bench.open(0)
         bench.send(.follow("t", conditions: [.field("k", equals: Array("{".utf8))]), from: client)
-        #expect(bench.lines(client).last?.hasPrefix("refused INVALID_MESSAGE: the filter on \"k\" is no JSON") == true)
+        #expect(
+            bench.lines(client).last?.hasPrefix("refused INVALID_MESSAGE: the filter on \"k\" is not valid JSON")
+                == true)
     }
 
     @Test("tells list receivers of silent messages before the next event, or at the end of the batch")

@@ -118,7 +118,7 @@ struct FirstMessageTests {
         for command in [Command.say("t"), .follow("t"), .listTopics(Command.ListTopics())] {
             bench.send(command, from: client)
         }
-        let required = "refused AUTH_REQUIRED: authentication is required: give a token"
+        let required = "refused AUTH_REQUIRED: authentication is required: send a token"
         #expect(bench.lines(client) == ["opened ", required, required, required])
         bench.send(.authenticate(token: "good"), from: client)
         verify(.success(alice))
@@ -134,9 +134,9 @@ struct FirstMessageTests {
         bench.send(.ping, from: chatty)
         #expect(bench.closes == [])
         bench.wait(.milliseconds(1))
-        let reason = "1008 AUTH_REQUIRED: authentication is required: give a token"
+        let reason = "1008 AUTH_REQUIRED: authentication is required: send a token"
         #expect(bench.closes == [reason, reason])
-        #expect(bench.lines(silent).last == "told AUTH_REQUIRED: authentication is required: give a token")
+        #expect(bench.lines(silent).last == "told AUTH_REQUIRED: authentication is required: send a token")
         #expect(bench.shard.counters[.unauthenticated] == 2)
     }
 

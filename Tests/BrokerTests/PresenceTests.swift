@@ -72,7 +72,7 @@ struct PresenceTests {
         #expect(bench.lines(observer) == ["unsubscribed room"])
         let wild = bench.open(2)
         bench.send(.follow("#", presence: .observer), from: wild)
-        #expect(bench.lines(wild).last?.contains("presence needs a topic's name") == true)
+        #expect(bench.lines(wild).last?.contains("presence needs a topic name") == true)
     }
 
     @Test("ends when a subscription goes on without it, and begins when it goes on with it")
@@ -111,7 +111,7 @@ struct PresenceTests {
         bench.create("secret", mask: PermissionMask(rawValue: 0)!)
         let client = bench.open(0)
         bench.send(.follow("room/#", presence: .member), from: client)
-        #expect(bench.lines(client).last?.hasPrefix("refused INVALID_MESSAGE: presence needs a topic's name") == true)
+        #expect(bench.lines(client).last?.hasPrefix("refused INVALID_MESSAGE: presence needs a topic name") == true)
         let stranger = bench.open(3, Principal(user: "eve", roles: ["user"]))
         for command in [Command.presence(topic("secret")), .typing(topic("secret"), isTyping: true, state: [])] {
             bench.send(command, from: stranger)
@@ -123,11 +123,11 @@ struct PresenceTests {
         bench.send(.setPresence(topic("room"), state: [UInt8](repeating: 49, count: 1_025)), from: client)
         #expect(bench.lines(client).last?.contains("1025 bytes; it may have at most 1024") == true)
         bench.send(.follow("hall", presence: .member), from: client)
-        #expect(bench.lines(client).last?.hasPrefix("refused CONNECTION_LIMIT: no more than 1") == true)
+        #expect(bench.lines(client).last?.hasPrefix("refused CONNECTION_LIMIT: the limit of 1") == true)
         _ = join(bench, 1)
         let late = bench.open(2)
         bench.send(.follow("room", presence: .member), from: late)
-        #expect(bench.lines(late).last?.hasPrefix("refused CONNECTION_LIMIT: no more than 2") == true)
+        #expect(bench.lines(late).last?.hasPrefix("refused CONNECTION_LIMIT: the limit of 2") == true)
         bench.close(client)
         bench.send(.follow("room", presence: .member), from: late)
         #expect(bench.lines(late).last == "subscribed room {}")

@@ -95,7 +95,7 @@ struct PublishingTests {
         #expect(
             bench.lines(client).suffix(2) == [
                 "published t A:1 accepted",
-                "refused NOT_SUPPORTED: topic \"t\" is kept in memory: \"ack\" may be \"none\" or \"accepted\"",
+                "refused NOT_SUPPORTED: topic \"t\" is kept in memory: \"ack\" must be \"none\" or \"accepted\"",
             ])
     }
 

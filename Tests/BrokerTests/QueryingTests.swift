@@ -60,7 +60,7 @@ struct QueryingTests {
         bench.send(query("DELETE FROM orders"), from: client)
         #expect(
             bench.lines(client).last
-                == "refused QUERY_ERROR: a query must be one SELECT: nothing can be changed by SQL")
+                == "refused QUERY_ERROR: a query must be one SELECT: SQL access is read-only")
         bench.create("orders")
         bench.send(query("SELECT a FROM orders"), from: client)
         refuse(0, .queryWrong("near \"a\""))
@@ -121,7 +121,7 @@ struct QueryingTests {
         for _ in 0..<4 { bench.send(query("SELECT a FROM orders"), from: client) }
         #expect(bench.queries.count == 2)
         #expect(
-            bench.lines(client).last?.hasPrefix("refused RATE_LIMIT_EXCEEDED: at most 1 queries of a connection")
+            bench.lines(client).last?.hasPrefix("refused RATE_LIMIT_EXCEEDED: a connection may queue at most 1")
                 == true)
         let second = bench.queries[1].id
         bench.run { $0.queried(second, chunk(0, end: .complete), at: bench.now, into: &$1) }

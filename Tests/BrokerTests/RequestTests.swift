@@ -72,7 +72,7 @@ struct RequestTests {
             bench.lines(responder.client) == ["taken", "taken", "taken"] && bench.shard.pendingCount(of: client) == 0)
         bench.send(reply(responder.numbers[0], "4"), from: responder.client)
         #expect(
-            bench.lines(responder.client).first?.hasPrefix("refused INVALID_MESSAGE: \"replyTo\" names no request")
+            bench.lines(responder.client).first?.hasPrefix("refused INVALID_MESSAGE: \"replyTo\" matches no pending")
                 == true)
         #expect(bench.lines(client) == [])
     }
@@ -92,7 +92,7 @@ struct RequestTests {
         let refused = bench.lines(client)
         #expect(
             refused.count == 1
-                && refused[0].hasPrefix("refused NO_RESPONDER: nobody responds to requests on topic \"work\" whom"))
+                && refused[0].hasPrefix("refused NO_RESPONDER: no responder on topic \"work\" is reachable"))
         // The responder keeps its requests if its node is unreachable only for a short time.
         bench.wait(.seconds(4))
         bench.peersAre([peer])

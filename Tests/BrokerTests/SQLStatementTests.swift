@@ -144,16 +144,16 @@ struct SQLStatementTests {
     @Test(
         "is refused where it is not one SELECT",
         arguments: [
-            ("", "nothing can be changed"), ("PRAGMA user_version", "nothing can be changed"),
-            ("ATTACH 'x' AS y", "nothing can be changed"), ("EXPLAIN SELECT 1", "nothing can be changed"),
-            ("SELECT 1; SELECT 2", "something follows"), ("SELECT 'a", "begins at byte 7 and does not end"),
+            ("", "read-only"), ("PRAGMA user_version", "read-only"),
+            ("ATTACH 'x' AS y", "read-only"), ("EXPLAIN SELECT 1", "read-only"),
+            ("SELECT 1; SELECT 2", "remove the text after"), ("SELECT 'a", "at byte 7 is never closed"),
             ("SELECT " + String(repeating: "(", count: 200), "deeper than 100"),
             ("SELECT '" + String(repeating: "a", count: 70_000) + "'", "at most 65536"),
             ("SELECT 1 FROM t" + (1...64).map { ", t\($0)" }.joined(), "more than 64 tables"),
             ("SELECT " + String(repeating: "a.", count: 200) + "a", "more than 100 levels"),
             ("SELECT tags[i] FROM t", "in \"tags[i]\" the index must be a number, counted from 0"),
             ("SELECT (tags)[1] FROM t", "the index [1] must follow the name of a field"),
-            ("SELECT 1 FROM dbstat()", "dbstat() cannot stand where a table does"),
+            ("SELECT 1 FROM dbstat()", "dbstat() cannot be used as a table"),
         ])
     func refusals(sql: String, words: String) {
         do throws(Refusal) {

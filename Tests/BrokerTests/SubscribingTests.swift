@@ -117,7 +117,7 @@ struct SubscribingTests {
         bench.send(.follow("t", since: .start(.cursor(Cursor([partition: 3])))), from: client)
         bench.answer(bench.reads.removeFirst().id, .success(TopicPage(forgotten: [partition])))
         let answer = bench.lines(client).last ?? ""
-        #expect(answer.hasPrefix("refused CURSOR_TOO_OLD") && answer.contains("missed of \(partition)"))
+        #expect(answer.hasPrefix("refused CURSOR_TOO_OLD") && answer.contains("messages from \(partition)"))
         #expect(bench.shard.subscriptionCount == 0)
     }
 
@@ -223,7 +223,7 @@ struct SubscribingTests {
         bench.settle()
         #expect(
             bench.lines(client) == [
-                "opened alice", "refused INVALID_MESSAGE: an unsubscribe came before the subscription was live",
+                "opened alice", "refused INVALID_MESSAGE: an unsubscribe cancelled the subscription before it was live",
                 "unsubscribed t",
             ])
         #expect(bench.shard.subscriberCount(of: topic("t")) == 0)

@@ -203,7 +203,7 @@ struct TableTests {
         write("x", "1", from: writer, event: "update")
         let lines = bench.lines(writer)
         #expect(lines.count == 4 && lines.allSatisfy { $0.hasPrefix("refused INVALID_MESSAGE") })
-        #expect(lines.first?.contains("give the row's \"key\"") == true)
+        #expect(lines.first?.contains("set \"key\"") == true)
     }
 
     @Test("is written to as its mask says for what becomes of the row")

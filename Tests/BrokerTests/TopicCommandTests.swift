@@ -21,7 +21,7 @@ struct TopicCommandTests {
         bench.durable()
         #expect(bench.lines(client) == ["created t"])
         bench.send(create("t"), from: client)
-        #expect(bench.lines(client) == ["refused TOPIC_EXISTS: topic \"t\" exists already"])
+        #expect(bench.lines(client) == ["refused TOPIC_EXISTS: topic \"t\" already exists"])
     }
 
     @Test("refuse tables in memory, system names and other owners")
@@ -38,7 +38,7 @@ struct TopicCommandTests {
             bench.lines(client).dropFirst() == [
                 "refused NOT_SUPPORTED: a table is kept on disk: \"durability\" must be \"disk\"",
                 "refused PERMISSION_DENIED: no permission to create on topic \"$t\"",
-                "refused PERMISSION_DENIED: no permission to create for another owner on topic \"t\"",
+                "refused PERMISSION_DENIED: no permission to set another owner on topic \"t\"",
             ])
         let admin = bench.open(1, Principal(user: "root", roles: ["admin"]))
         bench.send(create("$t") { $0.owner = "bob" }, from: admin)

@@ -97,8 +97,8 @@ struct TracingTests {
         #expect(
             lines(.published, .delivery) == [
                 "published ann", "delivery ann sent",
-                #"delivery bob filtered: it gets only messages with the event "sale" and "n" as it wants it"#,
-                "delivery eve queued: it reads too slowly, and gets this from the log once it has read what waits",
+                #"delivery bob filtered: it gets only messages with the event "sale" and a matching "n""#,
+                "delivery eve queued: it reads too slowly, and will get this message from the log when it catches up",
             ])
         bench.drain(eve)
         bench.settle()
@@ -120,7 +120,7 @@ struct TracingTests {
         #expect(
             lines(.published, .refused) == [
                 #"refused mallory: no permission to write on topic "room""#, "published ann",
-                "refused ann: a message with its messageId was published before, and counts once",
+                "refused ann: it is a duplicate: a message with the same messageId was published before",
             ])
     }
 
@@ -138,7 +138,7 @@ struct TracingTests {
         #expect(
             explain("ann", "rooms/1") == [
                 #"subscriber ann unsubscribed: the topic does not exist; it has subscribed to "rooms/2""#,
-                #"topic: the topic does not exist: is "rooms/2" meant?"#,
+                #"topic: the topic does not exist: did you mean "rooms/2"?"#,
             ])
         bench.send(.follow("room"), from: ann)
         #expect(explain("ann") == ["subscriber ann sent"])
@@ -148,7 +148,7 @@ struct TracingTests {
         _ = bench.open(1, user("guest", "guest"))
         #expect(
             explain("guest") == [
-                "subscriber guest forbidden: it has only the roles guest; to read the topic takes the role reader or user or admin"
+                "subscriber guest forbidden: it has only the roles guest; to read the topic, it needs the role reader or user or admin"
             ])
         let end = SessionEnd(at: bench.now.wall, because: "the client closed it with 1001")
         bench.run { shard, effects in shard.closed(ann, because: end, into: &effects) }
@@ -199,8 +199,8 @@ struct TracingTests {
         let watcher = trace(members: members)
         #expect(
             lines(.node, .ready) == [
-                "node: is dead: its subscribers get nothing from here",
-                "node: cannot be reached: its subscribers get nothing from here",
+                "node: is dead: its subscribers get no messages from this node",
+                "node: cannot be reached: its subscribers get no messages from this node",
             ])
         guard case .trace(let order)? = bench.peerMessages.first?.peerMessage, bench.peerMessages.count == 1 else {
             Issue.record("one node is asked, and not \(bench.peerMessages.count)")
@@ -215,7 +215,7 @@ struct TracingTests {
         bench.wait(.seconds(2))
         report(members)
         read(watcher)
-        #expect(lines(.missing) == ["missing: has not got it yet, and is 7 records behind this node"])
+        #expect(lines(.missing) == ["missing: has not received it yet, and is 7 records behind this node"])
     }
 
     private func member(_ number: UInt64, _ state: String) -> ClusterSummary.Member {
@@ -250,7 +250,7 @@ struct TracingTests {
         read(watcher)
         let late = told.events.first { $0.outcome == .unread }
         #expect(late?.since == heardAt && late?.waitingBytes == 700)
-        #expect(lines(.delivery) == ["delivery eve unread: it does not read: it has not answered a ping"])
+        #expect(lines(.delivery) == ["delivery eve unread: it is not reading: it has not answered a ping"])
         bench.thaw(eve)
         read(watcher)
         #expect(lines(.delivery) == ["delivery eve received"])
@@ -267,7 +267,7 @@ struct TracingTests {
         read(watcher)
         #expect(
             lines(.subscriber, .ready) == [
-                "subscriber eve unread: it does not read: it has not answered a ping", "ready",
+                "subscriber eve unread: it is not reading: it has not answered a ping", "ready",
             ])
         #expect(told.isOver)
     }
@@ -344,7 +344,8 @@ struct TracingTests {
         #expect(told.events.filter { $0.kind == .node || $0.kind == .subscriber }.allSatisfy { $0.time == death })
         #expect(
             lines(.node, .subscriber) == [
-                "node: is dead: its subscribers get nothing from here", "subscriber bob unreachable: its node is dead",
+                "node: is dead: its subscribers get no messages from this node",
+                "subscriber bob unreachable: its node is dead",
             ])
     }
 
@@ -354,7 +355,7 @@ struct TracingTests {
         receive(.users(UserList(origin: TestLedger.origin(2), loop: 0, names: ["bob"], count: 1)))
         live(1)
         let members = [member(2, "dead"), member(3, "dead")]
-        let unknown = "whether it was connected to node-3, which is dead, is not known"
+        let unknown = "it is unknown whether it was connected to node-3, which is dead"
         let start = "the user is not connected to any node that has answered; it was"
         trace(user: "bob", members: members)
         #expect(
@@ -397,7 +398,7 @@ struct TracingTests {
         read(watcher)
         #expect(
             lines(.node, .ready) == [
-                "node: has not answered: it is busy, or of a version that knows no traces", "ready",
+                "node: has not answered: it is busy, or its version does not support traces", "ready",
             ])
     }
 
@@ -423,7 +424,7 @@ struct TracingTests {
         for _ in 0..<11 { bench.send(.trace(Command.Trace(TraceSubject(topic: filter("room")))), from: root) }
         #expect(
             bench.lines(root).last
-                == "refused RATE_LIMIT_EXCEEDED: 10 traces are under way here, as many as may be: end one first")
+                == "refused RATE_LIMIT_EXCEEDED: the limit of 10 running traces is reached: stop one first")
     }
 
     @Test("leaves out what is too much, and says how much")

@@ -71,7 +71,7 @@ struct EventStreamTests {
             return refusal.sentence
         }
         #expect(refusal(["topics": "a,,b"])?.contains("a topic name is empty") == true)
-        #expect(refusal(["topics": "a/#/b"])?.contains("# alone in the last level") == true)
+        #expect(refusal(["topics": "a/#/b"])?.contains("# must be the whole last level") == true)
         let many = (0...100).map { "t\($0)" }.joined(separator: ",")
         #expect(refusal(["topics": many])?.contains("101 topics; it may name at most 100") == true)
         #expect(refusal(["since": "last:0"])?.contains("1 to 1000000") == true)

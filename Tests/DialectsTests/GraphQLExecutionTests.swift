@@ -101,7 +101,7 @@ struct GraphQLExecutionTests {
             ("", "Syntax Error: expected an operation"), ("{", "Syntax Error: expected a field"),
             ("{ a(", "Syntax Error: expected an argument's name"), ("{ topics { name } } }", "Syntax Error"),
             ("{ topics(limit: 01) { name } }", "cannot have leading zeros"),
-            ("{ topics(filter: \"a) { name } }", "does not end"),
+            ("{ topics(filter: \"a) { name } }", "unterminated string"),
             ("{ topics(filter: \"\\x\") { name } }", "is not an escape sequence"),
             ("query { ...F } fragment F on Query { ...F }", "within itself"),
             ("{ nothing }", "Cannot query field \"nothing\" on type \"Query\"."),

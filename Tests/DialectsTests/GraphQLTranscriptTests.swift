@@ -59,7 +59,7 @@ struct GraphQLTranscriptTests {
         let bench = GraphQLBench()
         _ = bench.open(unauthenticated: true)
         #expect(
-            bench.send(#"{"type":"connection_init"}"#) == [#"close 4403 Forbidden: give a token as "authorization""#])
+            bench.send(#"{"type":"connection_init"}"#) == [#"close 4403 Forbidden: send a token as "authorization""#])
         let other = GraphQLBench()
         _ = other.open()
         #expect(other.send(subscription) == ["close 4401 Unauthorized"])

@@ -190,7 +190,7 @@ struct LiveRefusalTests {
                 #"\"topicName\" is 1; it must be a string in"#
             ),
             (#"{"method":"subscribe","attributes":{"topicName":"a","name":"b"}}"#, "the topic is named twice"),
-            (#"{"method":"subscribe","attributes":{"topicName":"a/#/b"}}"#, "# alone in the last level"),
+            (#"{"method":"subscribe","attributes":{"topicName":"a/#/b"}}"#, "# must be the whole last level"),
             (#"{"method":"subscribe","attributes":{"topicName":"a,"}}"#, "a topic name is empty"),
             (
                 #"{"method":"subscribe","attributes":{"topicName":"a","since":7}}"#,
@@ -221,8 +221,8 @@ struct LiveRefusalTests {
                 #"{"method":"publish","attributes":{"topicName":"a","message":1,"ttl":0}}"#,
                 #"\"ttl\" is 0; it must be a whole number, 1"#
             ),
-            (#"{"method":"create-topic","attributes":{"name":"a,b"}}"#, "a topic name holds U+2C"),
-            (#"{"method":"create-topic","attributes":{"name":""}}"#, "a topic name is empty; it has 1 to 255 bytes"),
+            (#"{"method":"create-topic","attributes":{"name":"a,b"}}"#, "a topic name contains U+2C"),
+            (#"{"method":"create-topic","attributes":{"name":""}}"#, "name is empty; it must have 1 to 255 bytes"),
             (
                 #"{"method":"create-topic","attributes":{"name":"a","kind":"queue"}}"#,
                 #"\"kind\" is \"queue\"; it must be stream"#

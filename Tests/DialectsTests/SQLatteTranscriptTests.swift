@@ -129,7 +129,7 @@ struct SQLatteTranscriptTests {
         #expect(said.count == 2 && said[0].hasPrefix(#"{"type":"result_chunk""#))
         #expect(
             said[1] == #"{"type":"error","data":{"message":"Query execution failed","#
-                + #""error":"the query has more than the 1 rows that it may","code":"QUERY_ERROR","query_id":"q_1"}}"#)
+                + #""error":"the query exceeded its limit of 1 rows","code":"QUERY_ERROR","query_id":"q_1"}}"#)
     }
 
     private func asksInWords() -> GraphQLBench {

@@ -424,7 +424,7 @@ def test_an_operator_finds_out_why_users_get_no_messages(tmp_path, connect_clien
         ask("gus")
         console.see('its subscription to "orders/eu/1" was refused: no permission to read')
         ask("fred")
-        console.see("it does not read: it has not answered a ping")
+        console.see("it is not reading: it has not answered a ping")
         console.topic("orders/eu/1", "trace")
         console.see("Tracing. New messages appear here.")
         ann.publish("orders/eu/1", 1)

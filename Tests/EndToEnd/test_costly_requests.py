@@ -30,7 +30,7 @@ def test_the_large_cursors_of_a_connection_share_a_limit(node, connect_client, t
     for room in [*rooms[:3], *rooms[:6]]:  # a subscription that is replaced no longer counts
         client.subscribe(room, since=cursor)
     for method in ("subscribe", "history"):
-        with pytest.raises(Refused, match="it may name 100000"):
+        with pytest.raises(Refused, match="the limit is 100000"):
             client.ask(method, topicName=rooms[6], since=cursor)
     client.ask("unsubscribe", topicName=rooms[0])
     for _ in range(2):

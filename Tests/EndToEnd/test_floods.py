@@ -219,7 +219,7 @@ def test_a_request_ends_if_many_tiny_replies_are_unread(node, connect_client):
     with contextlib.closing(Wire(node, buffer=4_096, token=EVE)) as wire:
         wire.say("request", topicName="chatty", message=1, timeout=300_000, id="x" * 250)
         part = {"replyTo": responder.other()["replyTo"], "message": 1, "done": False}
-        with pytest.raises(Refused, match="names no request"):
+        with pytest.raises(Refused, match="matches no pending request"):
             for _ in range(400):
                 responder.ask("batch", messages=[{"method": "reply", "attributes": part}] * 100)
                 responder.ask("reply", **part)

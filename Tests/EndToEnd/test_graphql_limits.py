@@ -80,6 +80,6 @@ def test_the_subscriptions_of_a_connection_share_a_size_limit(socket, node, topi
     large = subscription(topic, "data") + "#" + "x" * 900_000
     for operation_id in "1234":
         assert not error(socket, large, operation_id)
-    assert "4 MiB together" in error(socket, large, "5")
+    assert "4 MiB in total" in error(socket, large, "5")
     socket.send('{"type":"complete","id":"1"}')
     assert not error(socket, large, "5")

@@ -205,7 +205,7 @@ def test_a_schedule_runs_with_the_current_permissions_of_its_creator(guarded, da
 @pytest.mark.parametrize(
     ("changes", "words"),
     [
-        ({"name": None}, '"name" is missing'), ({"cron": "61 * * * *"}, "the minute 61 is not within 0 to 59"),
+        ({"name": None}, '"name" is missing'), ({"cron": "61 * * * *"}, "the minute 61 must be from 0 to 59"),
         ({"cron": None}, '"cron" and "interval" are missing'), ({"interval": 5_000}, "not both"),
         ({"cron": None, "interval": 10}, "milliseconds from 1000 to 31536000000"),
         ({"query": None}, '"query" and "publish" are missing'), ({"publish": {"topic": "t", "message": 1}}, "not both"),
@@ -254,10 +254,10 @@ def test_roost_schedule_adds_lists_and_removes_schedules(node, topic):
 
 def test_roost_schedule_exits_with_1_if_the_node_refuses_a_schedule(node):
     for arguments, words in [
-        (["add", "s", "--cron", "61 * * * *", "--query", "SELECT 1"], "the minute 61 is not within 0 to 59"),
+        (["add", "s", "--cron", "61 * * * *", "--query", "SELECT 1"], "the minute 61 must be from 0 to 59"),
         (["add", "", "--every", "5", "--query", "SELECT 1"], '"name" is missing'),
         (["add", "s", "--every", "5", "--query", "DELETE FROM t"], "SELECT"),
-        (["add", "s", "--every", "5", "--publish", "a/#", "--message", "1"], "a topic name holds U+23"),
+        (["add", "s", "--every", "5", "--publish", "a/#", "--message", "1"], "a topic name contains U+23"),
         (["remove", "schedule_0"], "SCHEDULE_NOT_FOUND"),
     ]:
         result = roost(node, "schedule", *arguments)

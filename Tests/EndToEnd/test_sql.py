@@ -126,7 +126,7 @@ def test_a_query_that_reaches_a_limit_returns_the_limit():
     with Cluster(1, "--limits-query-seconds", "1") as cluster:
         endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n"
         answer = cluster[0].call("POST", "/api/v1/query", {"sql": endless})[1]["data"]
-        assert answer["rows"] == [] and "longer than the 1000 ms" in answer["limit"]
+        assert answer["rows"] == [] and "time limit of 1000 ms" in answer["limit"]
 
 
 def test_repeated_and_expired_messages_are_not_in_the_result(loaded):

@@ -71,10 +71,10 @@ struct CronExpressionTests {
         "explains an invalid text, and what would be valid",
         arguments: [
             ("", "has 0 fields; it needs five"), ("* * * *", "has 4 fields"), ("@often", "@hourly"),
-            ("60 * * * *", "the minute 60 is not within 0 to 59"), ("* 24 * * *", "the hour 24"),
-            ("* * 0 * *", "the day of the month 0 is not within 1 to 31"), ("* * * 13 *", "the month 13"),
+            ("60 * * * *", "the minute 60 must be from 0 to 59"), ("* 24 * * *", "the hour 24"),
+            ("* * 0 * *", "the day of the month 0 must be from 1 to 31"), ("* * * 13 *", "the month 13"),
             ("* * * * 8", "the day of the week 8"), ("x * * * *", "the minute \"x\" is not valid"),
-            ("5-1 * * * *", "\"5-1\" is not valid"), ("*/0 * * * *", "the step of the minute"),
+            ("5-1 * * * *", "\"5-1\" is not valid"), ("*/0 * * * *", "the step in the minute"),
             ("1,,2 * * * *", "\"\" is not valid"), ("* * * foo *", "the month \"foo\""), ("+5 * * * *", "\"+5\""),
             ("0 0 30 2 *", "never matches"), (String(repeating: "1,", count: 200), "at most 256"),
         ])

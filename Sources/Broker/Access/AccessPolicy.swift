@@ -120,7 +120,7 @@ package struct AccessPolicy: Equatable, Sendable {
     ) -> String? {
         guard refusal(of: action, on: name, topic, for: principal) != nil else { return nil }
         guard isWithinClaim(action, name, principal) else {
-            return "the \"topics\" of its own token do not let it \(action.rawValue) the topic"
+            return "the \"topics\" claim of its token does not let it \(action.rawValue) the topic"
         }
         guard isGranted(action, name, principal) else {
             let granting = roles.keys.filter { role in
@@ -129,7 +129,7 @@ package struct AccessPolicy: Equatable, Sendable {
             let own = principal.roles.joined(separator: ", ")
             let names = (granting.sorted().prefix(5) + [Self.admin]).joined(separator: " or ")
             return (own.isEmpty ? "it has no role" : "it has only the roles \(own)")
-                + "; to \(action.rawValue) the topic takes the role \(names)"
+                + "; to \(action.rawValue) the topic, it needs the role \(names)"
         }
         let owner = topic.owner.isEmpty ? "nobody" : topic.owner
         return "the topic's permission (\(topic.settings.permission.rawValue), owner \(owner)) does not let it "

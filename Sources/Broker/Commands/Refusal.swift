@@ -105,49 +105,49 @@ package enum Refusal: Error, Equatable, Sendable {
     /// One sentence for the user.
     package var sentence: String {
         switch self {
-        case .authenticationRequired: "authentication is required: give a token"
+        case .authenticationRequired: "authentication is required: send a token"
         case .authenticationFailed(let reason): "authentication failed: \(reason)"
         case .authenticationExpired: "the token has expired: authenticate again"
         case .permissionDenied(let action, let topic): "no permission to \(action) on topic \"\(topic)\""
         case .invalidMessage(let reason): reason
         case .topicUnknown(let name): "topic \"\(name)\" does not exist: create it first"
-        case .topicExists(let name): "topic \"\(name)\" exists already"
+        case .topicExists(let name): "topic \"\(name)\" already exists"
         case .rowUnknown(let name, let key): "table \"\(name)\" has no row \"\(key.prefix(64))\" that you may read"
         case .notATable(let name): "topic \"\(name)\" is a stream and has no rows: read its history"
         case .notSupported(let reason): reason
         case .cursorTooOld(let name, let partitions):
-            "the cursor of topic \"\(name)\" is too old: how much was missed of "
+            "the cursor of topic \"\(name)\" is too old: an unknown number of messages from "
                 + partitions.prefix(3).map(\.description).joined(separator: ", ")
                 + (partitions.count > 3 ? " and \(partitions.count - 3) more" : "")
-                + " is no longer known, and all of it is gone; subscribe from \"beginning\" to get what is kept"
+                + " expired; subscribe from \"beginning\" to get the retained messages"
         case .notReplicated(let reason): reason
         case .rateLimited: "too many messages: slow down"
-        case .connectionLimit: "this node has as many connections as it may"
-        case .addressLimit: "your address has as many connections as it may"
-        case .connectRateLimit: "too many clients connect at once: try again after the time in Retry-After"
+        case .connectionLimit: "this node has reached its connection limit"
+        case .addressLimit: "your address has reached its connection limit"
+        case .connectRateLimit: "too many clients are connecting at once: try again after the time in Retry-After"
         case .originForbidden(let reason): reason
         case .subscriptionLimit(let limit): "a connection may have at most \(limit) subscriptions"
         case .queryWrong(let reason): reason
         case .tableUnknown(let name): "there is no topic \"\(name)\" that you may read"
-        case .traceLimit(let limit): "\(limit) traces are under way here, as many as may be: end one first"
-        case .queryLimit(let limit): "this node has \(limit) queries under way, as many as it may: try again later"
+        case .traceLimit(let limit): "the limit of \(limit) running traces is reached: stop one first"
+        case .queryLimit(let limit): "this node is at its limit of \(limit) running queries: try again later"
         case .queryShare(let limit):
-            "you have \(limit) queries under way on this node, as many as a user may, or an address without one: "
-                + "end one first"
+            "you have \(limit) queries running on this node, the limit per user or anonymous address: "
+                + "cancel one, or wait until one ends"
         case .queryLine(let limit, let bytes):
-            "at most \(limit) queries of a connection may wait, with \(bytes) bytes of text and parameters: "
+            "a connection may queue at most \(limit) queries, with \(bytes) bytes of text and parameters: "
                 + "wait for answers first"
-        case .presenceLimit(let limit): "no more than \(limit) memberships can be announced here"
+        case .presenceLimit(let limit): "the limit of \(limit) presence memberships is reached"
         case .groupLimit(let name, let own, let all):
             (name.map { "topic \"\($0)\"" } ?? "the cluster")
-                + " has \(all) groups with \"ack\", \(own) of them yours, and takes no more of you: "
-                + "join one of them, or wait until unused ones are forgotten"
+                + " has \(all) groups with \"ack\", \(own) of them yours, so you cannot create another: "
+                + "join one of them, or wait until unused ones expire"
         case .requestFailed(let failure): failure.sentence
         case .draining: "this node is stopping: use another one"
         case .unavailable(let reason), .memberUnknown(let reason), .memberNeeded(let reason),
             .backupUnderWay(let reason):
             reason
-        case .scheduleUnknown(let id): "there is no schedule \"\(id)\" of yours"
+        case .scheduleUnknown(let id): "you have no schedule \"\(id)\""
         case .scheduleLimit(let limit): Self.sentence(limit)
         case .internal(let reason): reason
         }
@@ -156,14 +156,14 @@ package enum Refusal: Error, Equatable, Sendable {
     private static func sentence(_ limit: Schedule.Limit) -> String {
         let days = Schedule.idMemory.components.seconds / 86_400
         return switch limit {
-        case .ofCluster: "the cluster has \(limit.count) schedules, as many as it may: remove one first"
-        case .ofUser: "you have \(limit.count) schedules, as many as one user may: remove one first"
+        case .ofCluster: "the cluster has \(limit.count) schedules, which is the limit: remove one first"
+        case .ofUser: "you have \(limit.count) schedules, the limit per user: remove one first"
         case .ids:
-            "the cluster has had \(limit.count) schedules within \(days) days, as many as it may: "
-                + "a removed one counts for \(days) days, so try again later"
+            "the cluster has had \(limit.count) schedules within \(days) days, which is the limit: "
+                + "a removed schedule counts for \(days) days, so try again later"
         case .idsOfUser:
-            "you have had \(limit.count) schedules within \(days) days, as many as one user may: "
-                + "a removed one counts for \(days) days, so try again later"
+            "you have had \(limit.count) schedules within \(days) days, the limit per user: "
+                + "a removed schedule counts for \(days) days, so try again later"
         }
     }
 }

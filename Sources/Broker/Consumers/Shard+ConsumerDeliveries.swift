@@ -116,7 +116,7 @@ extension Shard {
 
     mutating func acknowledge(_ number: UInt16, of consumer: Consumer, _ turn: inout Turn) throws(Refusal) {
         guard consumer.window[number]?.wasSent == true else {
-            throw .invalidMessage("no delivery with the number \(number) waits for an acknowledgement")
+            throw .invalidMessage("no delivery with the number \(number) is waiting for an acknowledgement")
         }
         remove(number, of: consumer, isCompleted: true, &turn)
         serve(consumer, &turn)

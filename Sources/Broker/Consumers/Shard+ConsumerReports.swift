@@ -20,6 +20,6 @@ extension Shard {
             return (.queued, "its window is full: it has not acknowledged \(consumer.window.size) messages")
         }
         let isBehind = consumer.window.hasQueued || consumer.reader.isBehind(in: name)
-        return isBehind ? (.queued, "it still gets earlier messages") : (.sent, "")
+        return isBehind ? (.queued, "it is still catching up on earlier messages") : (.sent, "")
     }
 }

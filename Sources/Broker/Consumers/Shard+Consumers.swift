@@ -35,7 +35,7 @@ extension Shard {
 
     private func consumer(of connection: ConnectionID) throws(Refusal) -> Consumer {
         guard let consumer = consumers[connection], consumer.isOpen else {
-            throw .invalidMessage("this connection holds no consumer: open one, and wait for the response")
+            throw .invalidMessage("this connection has no open consumer: open one, and wait for the response")
         }
         return consumer
     }
@@ -57,7 +57,7 @@ extension Shard {
     ) throws(Refusal) {
         let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
         guard consumers[connection] == nil else {
-            throw .invalidMessage("this connection already holds a consumer: close it, or use another connection")
+            throw .invalidMessage("this connection already has an open consumer: close it, or use another connection")
         }
         try Self.checkSize(options.name.utf8.count, of: "the consumer's name", in: 1...ConsumerLimits.nameBytes)
         var (options, will) = (options, StoredWill?.none)

@@ -158,8 +158,8 @@ package struct GroupMemberships {
         let connection = participant.connection
         guard let work = clients[connection]?.work[number], work.deadline > turn.now.monotonic else {
             let refusal = Refusal.invalidMessage(
-                "\"ackId\" names no message that waits for this connection's acknowledgement: it was acknowledged, or its "
-                    + "time was over and it goes to another member")
+                "\"ackId\" matches no unacknowledged message of this connection: the message was already "
+                    + "acknowledged, or it timed out and will be redelivered")
             return turn.refuse(refusal, connection, reference)
         }
         end(number, of: connection, &turn)

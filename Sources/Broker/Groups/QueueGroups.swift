@@ -113,7 +113,7 @@ package struct QueueGroups {
         guard dispatchers[key] != nil else { return }
         for (number, flight) in dispatchers[key]!.removeMember(session) {
             removeInFlight(number, flight, &turn)
-            redeliver(flight.work, of: key, because: "its member went away before it acknowledged", &turn)
+            redeliver(flight.work, of: key, because: "the member left without acknowledging it", &turn)
         }
         if members[key] == nil, !key.acknowledges { return drop(key, &topics, &turn) }
         dispatch(key, &topics, &turn)

@@ -57,7 +57,7 @@ extension Shard {
         var writer = JSONWriter(reservingCapacity: message.payload.count + 320)
         writer.beginObject()
         writer.key("reason")
-        writer.string("given to a member \(work.attempts) times, and the last time \(work.trouble)")
+        writer.string("delivered \(work.attempts) times; on the last attempt, \(work.trouble)")
         writer.key("attempts")
         writer.integer(Int64(work.attempts))
         for (name, value): (StaticString, String) in [

@@ -57,36 +57,36 @@ extension Shard {
     func groupRefusal(_ filter: TopicFilter, _ command: Command.Subscribe, _ sessionIndex: SessionIndex) -> Refusal? {
         guard let options = command.group else { return nil }
         guard let name = filter.exact else {
-            return .invalidMessage("\"group\" needs a topic's name: \"\(filter)\" is a wildcard")
+            return .invalidMessage("\"group\" needs a topic name: \"\(filter)\" is a wildcard")
         }
         guard !options.name.isEmpty, options.name.utf8.count <= settings.textBytes else {
             return .invalidMessage("\"group\" must have 1 to \(settings.textBytes) bytes")
         }
         guard command.since == nil, command.conditions.isEmpty else {
             return .invalidMessage(
-                "\"group\" goes with neither \"since\" nor \"filters\": a group has one place in the topic, and its members "
-                    + "share all that comes")
+                "\"group\" cannot be combined with \"since\" or \"filters\": the members of a group share one "
+                    + "position in the topic")
         }
         guard let topic = topics.index(of: name) else { return .topicUnknown(name) }
         if let refusal = consumeRefusal(sessionIndex, topic) { return refusal }
         if topics[topic].definition.kind == .table {
             return .notSupported(
-                "topic \"\(name)\" is a table: its rows are for all who follow it, and \"group\" goes with streams")
+                "topic \"\(name)\" is a table: \"group\" works only with streams")
         }
         let key = GroupKey(name, options)
         if options.acknowledges {
             if topics[topic].definition.durability == .memory {
                 return .notSupported(
-                    "topic \"\(name)\" is kept in memory: \"group\" goes without \"ack\" there, since nothing would be left to "
-                        + "give out again")
+                    "topic \"\(name)\" is kept in memory, so its messages cannot be redelivered: "
+                        + "use \"group\" without \"ack\"")
             }
             guard !name.isSystem else {
-                return .notSupported("topic \"\(name)\" is one of the system's: \"group\" goes without \"ack\" there")
+                return .notSupported("topic \"\(name)\" is a system topic: use \"group\" without \"ack\"")
             }
             guard name.deadLetters != nil else {
                 return .notSupported(
-                    "the topic's name has \(name.text.utf8.count) bytes: \"group\" goes with \"ack\" where it has at most "
-                        + "\(TopicName.maximumLengthWithDeadLetters), since dead letters go to "
+                    "the topic name has \(name.text.utf8.count) bytes; with \"group\" and \"ack\" it may have at most "
+                        + "\(TopicName.maximumLengthWithDeadLetters), because dead letters go to "
                         + "\"\(TopicName.deadLetterPrefix)\" followed by the name")
             }
             let principal = sessions[sessionIndex].principal

@@ -46,7 +46,7 @@ package struct Presence {
     ) -> Refusal? {
         guard options == .member || options == .observer else { return nil }
         guard let name = filter.exact else {
-            return .invalidMessage("presence needs a topic's name: \"\(filter)\" is a wildcard")
+            return .invalidMessage("presence needs a topic name: \"\(filter)\" is a wildcard")
         }
         let own = members[connection]
         if options == .observer || own?[name] != nil { return nil }
@@ -106,7 +106,7 @@ package struct Presence {
     ) {
         guard let entry = members[participant.connection]?[name] else {
             let refusal = Refusal.invalidMessage(
-                "you are no member of \"\(name)\": subscribe to it with \"presence\": true first")
+                "you are not a member of \"\(name)\": subscribe to it with \"presence\": true first")
             return turn.refuse(refusal, participant.connection, reference)
         }
         guard state.count <= settings.presenceStateBytes else {

@@ -135,10 +135,10 @@ package enum QueryLimit: Sendable, Equatable {
     /// One sentence for the user.
     package var sentence: String {
         switch self {
-        case .time(let time): "the query took longer than the \(time.milliseconds) ms that it may"
-        case .rows(let count): "the query has more than the \(count) rows that it may"
-        case .bytes(let count): "the query reads more than the \(count) bytes of messages that it may"
-        case .idle(let time): "nothing new came for the query within \(time.milliseconds) ms"
+        case .time(let time): "the query exceeded its time limit of \(time.milliseconds) ms"
+        case .rows(let count): "the query exceeded its limit of \(count) rows"
+        case .bytes(let count): "the query exceeded its read limit of \(count) bytes"
+        case .idle(let time): "the query received no new messages within \(time.milliseconds) ms"
         }
     }
 }

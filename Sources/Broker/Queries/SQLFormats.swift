@@ -18,7 +18,7 @@ enum SQLFormats {
                 format.kind == .literal && sql[format.range.lowerBound] == UInt8(ascii: "'")
                 && sql[format.range.lowerBound - 1] | 0x20 != UInt8(ascii: "x")
             guard isText, next.isSign(",") || next.isSign(")") else {
-                throw SQLError(sentence: "the format of \(token.name)() must be one text in quotes")
+                throw SQLError(sentence: "the format of \(token.name)() must be a single string literal")
             }
             guard !repeatsCharacter(sql[format.range]) else {
                 throw SQLError(sentence: "\(token.name)() cannot repeat a character: leave out the precision of %c")

@@ -93,12 +93,12 @@ struct SQLParser {
 
     mutating func parse() throws(SQLError) {
         guard let first = tokens.first, ["SELECT", "WITH", "VALUES"].contains(first.keyword) else {
-            throw SQLError(sentence: "a query must be one SELECT: nothing can be changed by SQL")
+            throw SQLError(sentence: "a query must be one SELECT: SQL access is read-only")
         }
         while let token = token() {
             if token.isSign(";") {
                 guard index == tokens.count - 1 else {
-                    throw SQLError(sentence: "a query must be one SELECT: something follows the first \";\"")
+                    throw SQLError(sentence: "a query must be one SELECT: remove the text after the first \";\"")
                 }
                 end = token.range.lowerBound
                 return

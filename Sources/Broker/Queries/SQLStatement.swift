@@ -77,7 +77,7 @@ package struct SQLStatement: Sendable {
         }
         if let other = parser.functionTables.subtracting(Self.tableFunctions).min() {
             throw .queryWrong(
-                "\(other.lowercased())() cannot stand where a table does; json_each() and json_tree() can")
+                "\(other.lowercased())() cannot be used as a table; only json_each() and json_tree() can")
         }
         self.sql = Array(sql[..<parser.end])
         let found = parser.resolveNames()

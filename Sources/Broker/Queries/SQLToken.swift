@@ -128,7 +128,7 @@ struct SQLScanner {
         position += 1
         while true {
             guard let next = byte() else {
-                throw SQLError(sentence: "a quotation begins at byte \(start) and does not end")
+                throw SQLError(sentence: "the quote at byte \(start) is never closed")
             }
             position += 1
             if next == closing {

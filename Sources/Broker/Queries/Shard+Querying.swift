@@ -58,8 +58,8 @@ extension Shard {
             guard let found else { throw .tableUnknown(table.name) }
             if found.name.text == ScheduleReport.topic, !access.isAdmin(sessions[sessionIndex].principal) {
                 throw .notSupported(
-                    "topic \"\(found.name)\" shows each user only what is about topics that they may read, and SQL needs all "
-                        + "of it: read its history instead")
+                    "topic \"\(found.name)\" is filtered by each user's permissions, so only admins can query it "
+                        + "with SQL: read its history instead")
             }
             topics.append(found)
         }

@@ -41,22 +41,22 @@ package enum RequestFailure: Equatable, Sendable {
         case .nobody(let topic):
             "nobody responds to requests on topic \"\(topic)\": a client must subscribe to it with \"respond\": true"
         case .unreachable(let topic):
-            "nobody responds to requests on topic \"\(topic)\" whom this node can reach, and it cannot reach every living node: "
+            "no responder on topic \"\(topic)\" is reachable, and this node cannot reach some other nodes: "
                 + "try again later, or through another node"
         case .cutOff(let topic):
-            "the node of the responder on topic \"\(topic)\" that had the request cannot be reached any more: the outcome is "
+            "the node of the responder on topic \"\(topic)\" became unreachable during the request: the outcome is "
                 + "unknown"
         case .responderGone(let topic):
-            "the responder on topic \"\(topic)\" that had the request went away before it was done: the outcome is unknown"
+            "the responder on topic \"\(topic)\" left before it finished the request: the outcome is unknown"
         case .responderFailed(let topic, ""): "the responder on topic \"\(topic)\" failed, and did not say why"
         case .responderFailed(_, let reason): reason
         case .allBusy(let topic):
-            "every responder on topic \"\(topic)\" has as many requests as it may: try again later"
+            "every responder on topic \"\(topic)\" is at its limit of pending requests: try again later"
         case .timedOut(let topic):
-            "the request on topic \"\(topic)\" was not answered to the end within its timeout: the outcome is unknown"
-        case .tooMany(let limit): "a connection may have at most \(limit) requests to responders under way"
-        case .nodeBusy: "this node has as many requests to responders under way as it may: try again later"
-        case .answerTooLong(let limit): "the replies to a request may have at most \(limit) bytes together"
+            "the request on topic \"\(topic)\" timed out before its last reply: the outcome is unknown"
+        case .tooMany(let limit): "a connection may have at most \(limit) pending requests to responders"
+        case .nodeBusy: "this node is at its limit of pending requests to responders: try again later"
+        case .answerTooLong(let limit): "the replies to a request may have at most \(limit) bytes in total"
         case .unread: "the replies to the request were not read: read faster, or ask for less"
         }
     }

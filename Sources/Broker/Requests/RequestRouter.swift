@@ -356,13 +356,13 @@ package struct RequestRouter {
         let (connection, session) = (participant.connection, participant.session)
         guard let open = clients[connection]?.open[command.replyTo] else {
             let refusal = Refusal.invalidMessage(
-                "\"replyTo\" names no request that waits for this connection's answer: it was answered, its time is over, "
-                    + "or its requester is gone")
+                "\"replyTo\" matches no pending request of this connection: it was already answered, it timed out, "
+                    + "or its requester has disconnected")
             return turn.refuse(refusal, connection, reference)
         }
         guard !command.payload.isEmpty || command.isLast else {
             let refusal = Refusal.invalidMessage(
-                "\"message\" is missing; only a last reply, \"done\": true, may lack it")
+                "\"message\" is missing; only the last reply (\"done\": true) may omit it")
             return turn.refuse(refusal, connection, reference)
         }
         if command.isLast { endOpen(command.replyTo, of: connection, &turn) }

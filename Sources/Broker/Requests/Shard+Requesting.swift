@@ -25,7 +25,7 @@ extension Shard {
     /// Returns the reason why a connection cannot answer a topic's requests.
     func respondRefusal(_ filter: TopicFilter, _ sessionIndex: SessionIndex) -> Refusal? {
         guard let name = filter.exact else {
-            return .invalidMessage("\"respond\" needs a topic's name: \"\(filter)\" is a wildcard")
+            return .invalidMessage("\"respond\" needs a topic name: \"\(filter)\" is a wildcard")
         }
         if let topic = topics.index(of: name), let refusal = answerRefusal(sessionIndex, topic) { return refusal }
         let announced = announcedCount(for: sessions[sessionIndex].principal.user)

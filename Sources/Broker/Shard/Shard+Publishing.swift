@@ -153,14 +153,14 @@ extension Shard {
         }
         if publish.isFromDatabase, definition.kind == .stream {
             return .invalidMessage(
-                "topic \"\(publish.topic)\" is a stream: only a table's rows have the \"source\" database")
+                "topic \"\(publish.topic)\" is a stream: \"source\": \"database\" works only with tables")
         }
         if case .changed(_?) = publish.readers, definition.kind == .stream {
             return .invalidMessage("topic \"\(publish.topic)\" is a stream: only rows of a table have \"readers\"")
         }
         if definition.durability == .memory, publish.acknowledgement.waits, !publish.acceptsMemoryTopic {
             return .notSupported(
-                "topic \"\(publish.topic)\" is kept in memory: \"ack\" may be \"none\" or \"accepted\"")
+                "topic \"\(publish.topic)\" is kept in memory: \"ack\" must be \"none\" or \"accepted\"")
         }
         return nil
     }

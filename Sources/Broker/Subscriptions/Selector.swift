@@ -58,7 +58,7 @@ struct Selector: Hashable {
                 do throws(JSONError) {
                     fields.append(Field(key: Array(key.utf8), meaning: try JSONView(parsing: text).meaning))
                 } catch {
-                    throw .invalidMessage("the filter on \"\(key)\" is no JSON value: \(error.description)")
+                    throw .invalidMessage("the filter on \"\(key)\" is not valid JSON: \(error.description)")
                 }
             }
         }
@@ -76,7 +76,7 @@ struct Selector: Hashable {
     /// A description for operators.
     var description: String {
         let names = events.map { "the event \($0.sorted().prefix(5).map { "\"\($0)\"" }.joined(separator: " or "))" }
-        let members = fields.prefix(5).map { "\"\(String(decoding: $0.key, as: UTF8.self))\" as it wants it" }
+        let members = fields.prefix(5).map { "a matching \"\(String(decoding: $0.key, as: UTF8.self))\"" }
         let tags = headers.isEmpty ? [] : ["certain headers"]
         return ((names.map { [$0] } ?? []) + members + tags).joined(separator: " and ")
     }

@@ -104,7 +104,7 @@ extension Shard {
     ) -> TopicWork.Leaving {
         for filter in filters {
             for id in sessions[sessionIndex].tasks[filter]?.sorted() ?? [] {
-                abandon(id, .invalidMessage("an unsubscribe came before the subscription was live"), &turn)
+                abandon(id, .invalidMessage("an unsubscribe cancelled the subscription before it was live"), &turn)
             }
             removeSubscription(sessionIndex, filter, &turn)
         }
@@ -212,8 +212,8 @@ extension Shard {
         let count = sessions[sessionIndex].pendingCursorEntries + entries
         guard entries > 0, count > settings.pendingCursorEntriesPerConnection else { return nil }
         return .invalidMessage(
-            "\"since\" of this connection's requests names \(count) topics and partitions that this node may not know; "
-                + "it may name \(settings.pendingCursorEntriesPerConnection): unsubscribe from something first")
+            "the \"since\" cursors of this connection name \(count) topics and partitions that this node may not know; "
+                + "the limit is \(settings.pendingCursorEntriesPerConnection): unsubscribe from something first")
     }
 
     private func mayBeInMemory(_ filter: TopicFilter) -> Bool {
@@ -303,7 +303,7 @@ extension Shard {
         guard cursor[partition] > state.heads[partition] else { return nil }
         return .invalidMessage(
             "\"since\" of topic \"\(state.name)\" names offset \(cursor[partition]) of partition \(partition), whose last "
-                + "is \(state.heads[partition]): subscribe without it, or from the beginning")
+                + "offset is \(state.heads[partition]): subscribe without \"since\", or from the beginning")
     }
 
     /// Advances the heads past offsets that no loop will deliver. They were published to a memory topic before

@@ -13,7 +13,7 @@ struct RowMessage {
     init(_ publish: Command.Publish) throws(Refusal) {
         guard publish.event == "new-message" else {
             throw .invalidMessage(
-                "topic \"\(publish.topic)\" is a table, which itself calls its events create, update and delete: leave "
+                "topic \"\(publish.topic)\" is a table, so its events are always create, update or delete: leave "
                     + "\"event\" out")
         }
         guard publish.timeToLive == nil else {
@@ -29,7 +29,7 @@ struct RowMessage {
         }
         let view: JSONView
         do throws(JSONError) { view = try JSONView(parsing: publish.payload, depthLimit: 512) } catch {
-            throw .invalidMessage("the message is no JSON value: \(error.description)")
+            throw .invalidMessage("the message is not valid JSON: \(error.description)")
         }
         let isObject = view.kind == .object
         let id = isObject ? view["id"].flatMap(Self.identifier) : nil
@@ -41,12 +41,12 @@ struct RowMessage {
             }
         guard let key = publish.key ?? id else {
             throw .invalidMessage(
-                "topic \"\(publish.topic)\" is a table: give the row's \"key\", or an \"id\" in the message, a string or a "
+                "topic \"\(publish.topic)\" is a table: set \"key\", or an \"id\" in the message that is a string or a "
                     + "whole number")
         }
         guard !key.isEmpty else { throw .invalidMessage("the row's \"key\" is empty") }
         if isWrapped, let id, id != key {
-            throw .invalidMessage("the row's \"key\" is \"\(key.prefix(64))\", and the message's \"id\" another")
+            throw .invalidMessage("the row's \"key\" \"\(key.prefix(64))\" must match the message's \"id\"")
         }
         self.key = key
         payload = isWrapped ? view["attributes"].map { Array($0.bytes) } ?? publish.payload : publish.payload

@@ -42,7 +42,7 @@ extension Shard {
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         guard topics.count < settings.topicsOnFirstUse / (isDelegated ? 2 : 1) else {
             throw .unavailable(
-                "the cluster has \(topics.count) topics and creates no more on first use: delete unused topics")
+                "the cluster has \(topics.count) topics and cannot create more automatically: delete unused topics")
         }
         var retention = rule?.retention ?? defaults?.retention
         if retention == nil, settings.defaultRetention == .unlimited { retention = defaults?.fallbackRetention }
@@ -185,7 +185,7 @@ extension Shard {
             return turn.refuse(refusal, connection, reference)
         }
         guard history.before == nil || history.since == nil else {
-            let refusal = Refusal.invalidMessage("give \"since\" to read on, or \"before\" to read back, and not both")
+            let refusal = Refusal.invalidMessage("use \"since\" (forward) or \"before\" (backward), not both")
             return turn.refuse(refusal, connection, reference)
         }
         guard
@@ -262,7 +262,7 @@ extension Shard {
     ) -> Refusal? {
         if let refusal = access.refusal(of: .create, on: create.name, nil, for: principal) { return refusal }
         if owner != principal.user, !access.isAdmin(principal) {
-            return .permissionDenied(action: "create for another owner", topic: create.name.text)
+            return .permissionDenied(action: "set another owner", topic: create.name.text)
         }
         guard create.kind == .table else { return Self.retentionRefusal(create.retention) }
         if create.durability == .memory {

@@ -16,10 +16,10 @@ extension Shard {
         do throws(Refusal) {
             if let refusal = access.monitoringRefusal(for: session.principal) { throw refusal }
             guard subject.topic != nil || command.follows && subject.user?.isEmpty == false else {
-                throw .invalidMessage("name a topic, or a user whose messages are to be traced")
+                throw .invalidMessage("specify a topic or a user to trace")
             }
             guard command.follows || subject.topic?.exact != nil else {
-                throw .invalidMessage("name one topic: \"\(subject.topic!)\" is a wildcard, whose topics may differ")
+                throw .invalidMessage("a trace needs a single topic: \"\(subject.topic!)\" is a wildcard")
             }
             guard tracing.traces.count < Tracing.traceLimit else { throw .traceLimit(Tracing.traceLimit) }
         } catch {
@@ -133,7 +133,7 @@ extension Shard {
         var event = TraceEvent(.node, at: peers.lostSince[id] ?? now.wall, node: name)
         let consequence =
             trace.command.subject.user != nil && trace.hasFoundUser
-            ? "the user is connected to another node" : "its subscribers get nothing from here"
+            ? "the user is connected to another node" : "its subscribers get no messages from this node"
         event.reason = "\(trouble): \(consequence)"
         return event
     }
@@ -223,7 +223,7 @@ extension Shard {
         _ message: Stamp, _ topic: TopicName, at member: (name: String, trouble: String?, lag: UInt64), _ now: Now
     ) -> TraceEvent {
         var event = TraceEvent(.missing, at: now.wall, node: member.name, topic: topic, message: message)
-        event.reason = member.trouble ?? "has not got it yet, and is \(member.lag) records behind this node"
+        event.reason = member.trouble ?? "has not received it yet, and is \(member.lag) records behind this node"
         return event
     }
 
@@ -242,14 +242,14 @@ extension Shard {
         for (node, answer) in trace.answers.sorted(by: { $0.key < $1.key })
         where answer.loops == 0 || answer.answered.count < answer.loops {
             var event = TraceEvent(.node, at: turn.now.wall, node: trace.members[node]?.name ?? node.description)
-            event.reason = "has not answered: it is busy, or of a version that knows no traces"
+            event.reason = "has not answered: it is busy, or its version does not support traces"
             trace.append([event])
         }
         if let name = trace.command.subject.topic?.exact {
             if topics.index(of: name) == nil {
                 var event = TraceEvent(.topic, at: turn.now.wall, node: own, topic: name)
                 let near = topics.names.near(name).map { "\"\($0)\"" }.joined(separator: " or ")
-                event.reason = "the topic does not exist" + (near.isEmpty ? "" : ": is \(near) meant?")
+                event.reason = "the topic does not exist" + (near.isEmpty ? "" : ": did you mean \(near)?")
                 trace.append([event])
             }
         }
@@ -282,7 +282,7 @@ extension Shard {
                 event.reason += "; it was connected to \(member.name), which \(trouble)"
             case false?: event.reason += "; it was not connected to \(member.name), which \(trouble)"
             case nil:
-                event.reason += "; whether it was connected to \(member.name), which \(trouble), is not known"
+                event.reason += "; it is unknown whether it was connected to \(member.name), which \(trouble)"
             }
         }
         if let absentee = trace.command.absentee, let name = subject.topic?.exact, let topic = topics.index(of: name),
@@ -316,7 +316,7 @@ extension ClusterSummary.Member {
         switch state {
         case "dead": "is dead"
         case "away": "was stopped"
-        case "absent": "has not been met since this node started"
+        case "absent": "has not been seen since this node started"
         default: isConnected ? nil : "cannot be reached"
         }
     }

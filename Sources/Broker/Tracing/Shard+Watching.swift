@@ -240,8 +240,8 @@ extension Shard {
 
     private func delay(of session: Session) -> String {
         session.isCongested
-            ? "it reads too slowly, and gets this from the log once it has read what waits"
-            : "it still gets earlier messages from the log"
+            ? "it reads too slowly, and will get this message from the log when it catches up"
+            : "it is still catching up on earlier messages from the log"
     }
 
     private static func words(for selectors: [Selector]) -> String {
@@ -319,7 +319,8 @@ extension Shard {
             var event = check.event
             let words =
                 state.answersPings
-                ? "it does not read: it has not answered a ping" : "it does not read: its machine accepts no more data"
+                ? "it is not reading: it has not answered a ping"
+                : "it is not reading: its machine accepts no more data"
             event.reason = event.reason.isEmpty ? words : "\(words); \(event.reason)"
             (event.outcome, event.since, event.waitingBytes) = (.unread, state.heardAt, state.waitingBytes)
             return event
@@ -392,7 +393,7 @@ extension Shard {
                     told.message = Stamp(time: receipt.time, origin: receipt.partition.origin)
                     if receipt.isRepeat {
                         told.kind = .refused
-                        told.reason = "a message with its messageId was published before, and counts once"
+                        told.reason = "it is a duplicate: a message with the same messageId was published before"
                     }
                     // The data of a row is left out, because the row can have restricted readers.
                     if draft.row == nil, draft.payload.count <= TraceEvent.dataLimit {
@@ -458,7 +459,7 @@ extension Shard {
     private func visibility(
         of item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ feed: TopicFeed
     ) -> (TraceEvent.Outcome, String) {
-        if item.isSilent { return (.sent, "it had the same message before") }
+        if item.isSilent { return (.sent, "it has already received a copy of this message") }
         if case .hidden = visibility(of: item, selected.message, sessionIndex) {
             return (.forbidden, "it is not among the row's readers")
         }
@@ -490,7 +491,7 @@ extension Shard {
                 events.append(told)
             }
             for gap in gaps.prefix(Self.subscriberLimit) {
-                let words = "messages \(gap.from) to \(gap.to) of one node are not kept any more (\(gap.reason))"
+                let words = "messages \(gap.from) to \(gap.to) of one node are no longer retained (\(gap.reason))"
                 events.append(event(.delivery, at: turn.now.wall, name, client, .lost, words))
             }
             if !events.isEmpty { reportDeliveries(events, index, &turn) }

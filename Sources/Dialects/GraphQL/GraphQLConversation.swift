@@ -83,7 +83,7 @@ package final class GraphQLConversation: Dialect {
                         reference: RequestReference(id: nil, method: "init"), command: .authenticate(token: token)))
             ]
         }
-        if mustAuthenticate { return [.close(code: 4403, reason: "Forbidden: give a token as \"authorization\"")] }
+        if mustAuthenticate { return [.close(code: 4403, reason: "Forbidden: send a token as \"authorization\"")] }
         return acknowledge()
     }
 
@@ -135,7 +135,7 @@ package final class GraphQLConversation: Dialect {
         guard total <= limit else {
             let kind = isSubscription ? "subscriptions" : "unanswered queries and mutations"
             throw GraphQLError(
-                "the \(kind) of a connection may have at most \(limit >> 20) MiB together; send fewer or smaller ones",
+                "the \(kind) of a connection may have at most \(limit >> 20) MiB in total; send fewer or smaller ones",
                 code: "QUERY_TOO_COMPLEX")
         }
     }

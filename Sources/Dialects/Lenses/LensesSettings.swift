@@ -47,8 +47,8 @@ struct LensesSettings: Equatable {
         case "show.bad.records": showsBadRecords = try Self.flag(value, name)
         default:
             throw .queryWrong(
-                "\"\(name.prefix(64))\" cannot be set; max.query.time, max.idle.time, max.size, live.aggs, "
-                    + "format.timestamp, show.bad.records and kafka.offset.timeout can")
+                "\"\(name.prefix(64))\" cannot be set; use max.query.time, max.idle.time, max.size, live.aggs, "
+                    + "format.timestamp, show.bad.records or kafka.offset.timeout")
         }
     }
 

@@ -64,7 +64,7 @@ struct LiveAttributes {
                 "\"topicName\" is missing; it must name a topic, or several as \"a,b\" or [\"a\", \"b\"]")
         }
         guard given.count == 1 else {
-            throw .invalidMessage("the topic is named twice; give one of \"topicName\", \"topic\" and \"name\"")
+            throw .invalidMessage("the topic is named twice; use only one of \"topicName\", \"topic\" and \"name\"")
         }
         func tooMany(_ count: Int) -> String {
             "\"topicName\" names \(count) topics; it may name at most \(limit) here"

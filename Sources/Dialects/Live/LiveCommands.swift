@@ -23,7 +23,7 @@ package enum LiveCommands {
         case "set-topic":
             let (retention, mask) = (try retention(attributes), try permission(attributes))
             guard retention != nil || mask != nil else {
-                throw .invalidMessage("nothing to change: give \"retention\" or \"permission\"")
+                throw .invalidMessage("nothing to change: set \"retention\" or \"permission\"")
             }
             return try attributes.topics().map { .changeTopic($0, retention: retention, permission: mask) }
         case "get-topic-permission": return try attributes.topics().map { .topicPermission($0) }
@@ -137,7 +137,7 @@ package enum LiveCommands {
         publish.readers = try RowDraft.Readers(fields[9])
         if let source = try attributes.string(fields[10], named: "source") {
             guard source == "database" else {
-                throw .invalidMessage("\"source\" must be \"database\" or missing")
+                throw .invalidMessage("\"source\" must be \"database\" or omitted")
             }
             publish.isFromDatabase = true
         }
@@ -198,7 +198,7 @@ package enum LiveCommands {
     package static func messagePosition(_ id: String) throws(Refusal) -> Stamp {
         guard let position = MessageIdentifier.stamp(id) else {
             throw .invalidMessage(
-                "\"before\" is \"\(id.prefix(40))\"; it must be the \"id\" of a message, such as a page's first")
+                "\"before\" is \"\(id.prefix(40))\"; it must be the \"id\" of a message, such as the first on a page")
         }
         return position
     }
@@ -206,7 +206,7 @@ package enum LiveCommands {
     private static func retention(_ attributes: LiveAttributes) throws(Refusal) -> Retention? {
         guard let value = try attributes.value("retention") else { return nil }
         guard value.kind == .object else {
-            throw attributes.wrong("retention", value, "an object of \"messages\", \"bytes\" and \"seconds\"")
+            throw attributes.wrong("retention", value, "an object with \"messages\", \"bytes\" and \"seconds\"")
         }
         let limits = LiveAttributes(view: value)
         func limit(_ name: StaticString) throws(Refusal) -> UInt64? {

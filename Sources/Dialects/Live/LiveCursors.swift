@@ -73,7 +73,7 @@ enum LiveCursors {
 
     private static func cursor(_ members: [(key: String, value: JSONView)]) throws(Refusal) -> Cursor {
         guard members.count <= Cursor.maximumPartitions else {
-            throw .invalidMessage("a cursor names at most \(Cursor.maximumPartitions) partitions")
+            throw .invalidMessage("a cursor may name at most \(Cursor.maximumPartitions) partitions")
         }
         var cursor = Cursor()
         for (key, value) in members {

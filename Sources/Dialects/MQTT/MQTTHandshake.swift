@@ -132,7 +132,9 @@ struct MQTTKeepAlive {
     mutating func advance(_ turn: inout MQTTTurn) throws(MQTTFailure) {
         // The first tick may follow a packet at once, so six quarters have passed only at the seventh.
         silentTicks += 1
-        guard silentTicks <= 6 else { throw MQTTFailure(.keepAliveTimeout, "no packet within 1.5 keep-alives") }
+        guard silentTicks <= 6 else {
+            throw MQTTFailure(.keepAliveTimeout, "no packet within 1.5 times the keep-alive interval")
+        }
         turn.perform(.wake(after: tick))
     }
 }

@@ -31,8 +31,8 @@ enum NewLoomReplies {
         case .invalidMessage, .notSupported, .topicUnknown, .topicExists, .cursorTooOld, .queryWrong, .tableUnknown,
             .rowUnknown, .notATable, .memberUnknown, .memberNeeded, .scheduleUnknown, .backupUnderWay:
             ("invalid_format", "Invalid message format")
-        case .notReplicated, .unavailable, .internal: ("connection_error", "The server failed")
-        case .draining: ("connection_error", "This node stops")
+        case .notReplicated, .unavailable, .internal: ("connection_error", "Internal server error")
+        case .draining: ("connection_error", "This node is stopping")
         case .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .subscriptionLimit, .presenceLimit,
             .groupLimit, .traceLimit, .queryLimit, .queryShare, .queryLine, .scheduleLimit, .requestFailed:
             ("connection_error", "Limit reached")

@@ -39,7 +39,7 @@ enum RustyDBRequests {
             "\"topics\" names \(count) topics; it may name at most \(topicLimit)"
         }
         if let topics = try attributes.value("topics") {
-            guard topics.kind == .array else { throw attributes.wrong("topics", topics, "an array of topics' names") }
+            guard topics.kind == .array else { throw attributes.wrong("topics", topics, "an array of topic names") }
             for element in try topics.elements(upTo: topicLimit, tooMany) {
                 guard let text = element.string else { throw attributes.wrong("topics", topics, "an array of strings") }
                 texts.append(text)
@@ -58,7 +58,7 @@ enum RustyDBRequests {
     static func publish(_ payload: JSONView) throws(Refusal) -> Command {
         let attributes = LiveAttributes(view: payload)
         guard let topic = try attributes.string("topic") else {
-            throw .invalidMessage("\"topic\" is missing; it must be a topic's name")
+            throw .invalidMessage("\"topic\" is missing; it must be a topic name")
         }
         guard let message = payload["message"] else {
             throw .invalidMessage("\"message\" is missing; it may be any JSON value")
@@ -97,14 +97,14 @@ enum RustyDBRequests {
                 "\"queries\" is missing; it must be an array of objects {\"sql\": …, \"params\": […]}")
         }
         func wrongCount(_ count: Int) -> String {
-            "\"queries\" holds \(count) queries; it may hold 1 to \(RustyDBQueries.batchLimit)"
+            "\"queries\" holds \(count) queries; it must hold 1 to \(RustyDBQueries.batchLimit)"
         }
         let items = try queries.elements(upTo: RustyDBQueries.batchLimit, wrongCount)
         guard !items.isEmpty else { throw .invalidMessage(wrongCount(0)) }
         var found: [Query] = []
         for item in items {
             guard item.kind == .object else {
-                throw .invalidMessage("\"queries\" holds \(item.kind.rawValue); it may hold objects {\"sql\": …}")
+                throw .invalidMessage("\"queries\" holds \(item.kind.rawValue); it must hold only objects {\"sql\": …}")
             }
             found.append(try query(item).query)
         }

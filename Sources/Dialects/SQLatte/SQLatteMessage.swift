@@ -102,7 +102,7 @@ enum SQLatteRequests {
                 "\"messages\" is missing; it must be an array of messages {\"type\": …, \"data\": {…}}")
         }
         func wrongCount(_ count: Int) -> String {
-            "\"messages\" holds \(count) messages; it may hold 1 to \(batchLimit)"
+            "\"messages\" holds \(count) messages; it must hold 1 to \(batchLimit)"
         }
         let items = try messages.elements(upTo: batchLimit, wrongCount)
         guard !items.isEmpty else { throw .invalidMessage(wrongCount(0)) }

@@ -72,7 +72,7 @@ enum EventStreamStart {
         } catch {
             throw .invalidMessage(
                 "\"\(name)\" is not an event id of this server (\(error.description)); leave it out to start with new messages"
-                    + (name == "since" ? ", or give beginning, last:N or an ISO 8601 time" : ""))
+                    + (name == "since" ? ", or use beginning, last:N or an ISO 8601 time" : ""))
         }
     }
 }

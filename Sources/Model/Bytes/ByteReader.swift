@@ -9,10 +9,10 @@ package enum FormatError: Error, Equatable, Sendable, CustomStringConvertible {
 
     package var description: String {
         switch self {
-        case .truncated: "the bytes end too early"
+        case .truncated: "the data is truncated"
         case .invalid(let field): "\(field) is not valid"
         case .unknownVersion(let found, let known):
-            "format version \(found) is not known, this build reads version \(known)"
+            "format version \(found) is unknown; this build reads version \(known)"
         }
     }
 }

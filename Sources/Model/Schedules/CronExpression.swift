@@ -182,8 +182,8 @@ package enum CronError: Error, Equatable, Sendable, CustomStringConvertible {
         case .field(let field, let text):
             "the \(field) \"\(text)\" is not valid; use *, a value, a range a-b, one of these with a step /n, or a comma-separated list"
         case .step(let field, let text):
-            "the step of the \(field) \"\(text)\" must be a whole number above 0 within its range"
-        case .value(let field, let number, let low, let high): "the \(field) \(number) is not within \(low) to \(high)"
+            "the step in the \(field) \"\(text)\" must be a whole number above 0 that fits the field's range"
+        case .value(let field, let number, let low, let high): "the \(field) \(number) must be from \(low) to \(high)"
         case .never(let text): "\"\(text)\" never matches: the calendar has no such day"
         }
     }

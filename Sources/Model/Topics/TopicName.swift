@@ -75,11 +75,12 @@ package enum TopicNameError: Error, Equatable, Sendable, CustomStringConvertible
 
     package var description: String {
         switch self {
-        case .empty: "a topic name is empty; it has 1 to \(TopicName.maximumLength) bytes"
+        case .empty: "a topic name is empty; it must have 1 to \(TopicName.maximumLength) bytes"
         case .tooLong(let bytes): "a topic name has \(bytes) bytes; at most \(TopicName.maximumLength) are allowed"
         case .forbidden(let scalar):
-            "a topic name holds U+\(String(scalar.value, radix: 16, uppercase: true)); control characters and , + # are not allowed"
-        case .misplacedWildcard: "in a topic filter + stands alone in its level, and # alone in the last level"
+            "a topic name contains U+\(String(scalar.value, radix: 16, uppercase: true)); "
+                + "control characters and , + # are not allowed"
+        case .misplacedWildcard: "in a topic filter, + must be a whole level, and # must be the whole last level"
         }
     }
 }

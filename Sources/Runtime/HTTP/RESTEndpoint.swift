@@ -173,7 +173,7 @@ struct RESTEndpoint: Sendable {
         let body = try RequestReading.object(try await read(request, of: principal))
         let attributes = body["attributes"] ?? body
         guard let name = try RequestReading.string(attributes, "topicName") else {
-            throw Refusal.invalidMessage("\"topicName\" is missing in \"attributes\"; it must be a topic's name")
+            throw Refusal.invalidMessage("\"topicName\" is missing in \"attributes\"; it must be a topic name")
         }
         let command = try RequestReading.publish(try RequestReading.topicName(name), attributes)
         guard case .published = try await perform(command, as: principal, context) else { throw unexpected }

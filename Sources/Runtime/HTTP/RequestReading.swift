@@ -22,7 +22,7 @@ enum RequestReading {
     static func createTopic(_ body: JSONView) throws(Refusal) -> Command {
         let (given, alias) = (try string(body, "name"), try string(body, "topicName"))
         guard let name = given ?? alias else {
-            throw .invalidMessage("\"name\" is missing; it must be a topic's name")
+            throw .invalidMessage("\"name\" is missing; it must be a topic name")
         }
         var topic = Command.CreateTopic(name: try topicName(name))
         switch try string(body, "kind") ?? "stream" {

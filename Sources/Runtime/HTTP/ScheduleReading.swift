@@ -54,7 +54,7 @@ enum ScheduleReading {
             return .query(sql: sql, parameters: parameters.map { Array($0.bytes) } ?? [])
         case (nil, let view?):
             guard let topic = try RequestReading.string(view, "topic") else {
-                throw .invalidMessage("\"topic\" is missing in \"publish\"; it must be a topic's name")
+                throw .invalidMessage("\"topic\" is missing in \"publish\"; it must be a topic name")
             }
             guard let message = view["message"] else {
                 throw .invalidMessage("\"message\" is missing in \"publish\"; it may be any JSON value")

@@ -17,7 +17,7 @@ extension Shard {
             return error
         }
         if let state = id.filter.exact.flatMap({ topics[$0] }), !state.isShareable {
-            return .notSupported("topic \"\(state.name)\" cannot be shared: \"group\" goes with ordinary streams")
+            return .notSupported("topic \"\(state.name)\" cannot be shared: \"group\" works only with ordinary streams")
         }
         guard sharing[member.group]?.hasRoom(for: member.principal.user) ?? true else {
             return .presenceLimit(ConsumerLimits.membersPerGroup)

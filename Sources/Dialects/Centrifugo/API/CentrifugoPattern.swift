@@ -8,7 +8,7 @@ struct CentrifugoPattern {
     init(_ text: String) throws(CentrifugoError) {
         guard text.utf8.count <= Self.limit, !text.utf8.contains(where: "[{\\".utf8.contains) else {
             throw CentrifugoError(
-                .badRequest, "\"pattern\" may have \(Self.limit) bytes, and only * and ? as wildcards")
+                .badRequest, "\"pattern\" may have at most \(Self.limit) bytes, and only * and ? as wildcards")
         }
         pattern = text.isEmpty ? ["*"] : Array(text.unicodeScalars)
     }

@@ -37,7 +37,7 @@ struct CentrifugoServerPublish {
     func broadcast(to names: [String]) throws(Refusal) -> Progress {
         guard !names.isEmpty else { throw .invalidMessage("\"channels\" is missing or empty") }
         guard names.count * (data.bytes.count + headers.byteCount) <= Self.broadcastByteLimit else {
-            throw .invalidMessage("all copies of a broadcast together may have \(Self.broadcastByteLimit) bytes")
+            throw .invalidMessage("a broadcast's copies may have at most \(Self.broadcastByteLimit) bytes in total")
         }
         return Progress.all(names.map { name in CentrifugoCall.catching { try publish(to: name) } }).then {
             CentrifugoCall.result([.field("responses", .list($0.map(CentrifugoCall.envelope)))])

@@ -53,7 +53,7 @@ struct CentrifugoIdentity {
 
     mutating func refresh(token text: String, at now: WallTime) throws(CentrifugoError) {
         guard let token = try connectionToken(text, at: now), token.user == user else {
-            throw CentrifugoError(.invalidToken, "a refresh needs a token of the same user")
+            throw CentrifugoError(.invalidToken, "a refresh needs a token for the same user")
         }
         try adopt(token, at: now)
     }

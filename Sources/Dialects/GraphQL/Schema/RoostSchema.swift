@@ -35,7 +35,7 @@ enum RoostSchema {
           "Publishes a message. The response is sent when the message has reached the level `ack`."
           publish(topic: String!, message: JSON!, event: String = "new-message", key: String, "A message with the same id is stored only once." messageId: String, ack: Acknowledgement = ACCEPTED, "The time to live in milliseconds." ttl: Long): Receipt
           "Creates a topic. The response is sent when the topic is stored."
-          createTopic(name: String!, kind: TopicKind = STREAM, durability: Durability = DISK, retention: RetentionInput, "The permission bit mask." permission: Int, "Only admins can set another owner than themselves." owner: String): Topic
+          createTopic(name: String!, kind: TopicKind = STREAM, durability: Durability = DISK, retention: RetentionInput, "The permission bit mask." permission: Int, "Only admins can make another user the owner." owner: String): Topic
           "Deletes a topic and its messages. Returns its name."
           destroyTopic(name: String!): String
         }

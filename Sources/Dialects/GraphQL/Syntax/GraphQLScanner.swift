@@ -127,14 +127,14 @@ struct GraphQLScanner {
         var result = String.UnicodeScalarView()
         while true {
             guard let scalar = current, scalar != "\n", scalar != "\r" else {
-                throw failed("a string does not end on its line", start)
+                throw failed("unterminated string at the end of the line", start)
             }
             position += 1
             switch scalar {
             case "\"": return String(result).streamSafe
             case "\\": result.append(try escape())
             case _ where scalar.value < 0x20 && scalar != "\t":
-                throw failed("a string holds a control character", start)
+                throw failed("a string contains a control character", start)
             default: result.append(scalar)
             }
         }
@@ -142,7 +142,7 @@ struct GraphQLScanner {
 
     private mutating func escape() throws(GraphQLError) -> Unicode.Scalar {
         let at = location
-        guard let letter = current else { throw failed("a string does not end", at) }
+        guard let letter = current else { throw failed("unterminated string", at) }
         position += 1
         switch letter {
         case "\"", "\\", "/": return letter
@@ -188,7 +188,7 @@ struct GraphQLScanner {
     private mutating func blockString(from start: GraphQLError.Location) throws(GraphQLError) -> String {
         var lines = [String.UnicodeScalarView()]
         while true {
-            guard let scalar = current else { throw failed("a block string does not end", start) }
+            guard let scalar = current else { throw failed("unterminated block string", start) }
             if scalar == "\"", peek(1) == "\"", peek(2) == "\"" {
                 position += 3
                 return Self.dedented(lines.map { String($0) })

@@ -35,7 +35,7 @@ struct MQTTFieldReader {
 
     mutating func string() throws(MQTTFailure) -> String {
         guard let text = String(mqtt: try bytes(Int(try u16()))) else {
-            throw .malformed("a string must be UTF-8 without control characters and noncharacters")
+            throw .malformed("a string must be UTF-8 without control characters or noncharacters")
         }
         return text
     }
