@@ -217,8 +217,8 @@ package struct Membership: Sendable {
         guard !hasEnded else { return }
         answer(decoded, from: sender, at: now, into: &effects)
         if case .sync = decoded.body { return }
-        // If the sender is still unknown, exchange member lists to get its record. This is skipped above for packets
-        // that are lists themselves, because every list starts with the sender's record.
+        // If the sender is still unknown, exchange member lists to get its record. Packets that are member lists do not
+        // need this, because every list starts with the sender's record.
         if view.others[node]?.run != decoded.sender.run { sendList(wantsReply: true, to: sender, into: &effects) }
     }
 

@@ -183,8 +183,8 @@ package struct Replication {
         }
     }
 
-    /// Whether a living peer's lane has yet to start. That peer serves clients, so confirmations wait for it until its
-    /// lane is reported as down.
+    /// Whether the lane to a living peer has not started yet. That peer may already have clients, so confirmations wait
+    /// for the peer until its lane is reported as down.
     private var isLaneOpening: Bool {
         living.contains { peer in
             index(of: peer).flatMap { lanes[$0].epoch } == nil && !departed.contains(peer) && !watch.isDown(peer)

@@ -65,7 +65,7 @@ package struct ReplicationCounters: Equatable, Sendable {
     package internal(set) var snapshotsSent: UInt64 = 0
     /// Requests for missing messages of memory topics.
     package internal(set) var fetches: UInt64 = 0
-    /// Partitions of memory topics whose missing messages were given up and reported as lost.
+    /// Gaps in memory topics that were abandoned and reported as lost.
     package internal(set) var fetchesGivenUp: UInt64 = 0
     /// Requests for records that the log has lost.
     package internal(set) var repairRequests: UInt64 = 0

@@ -91,7 +91,7 @@ package struct Scheduler {
 }
 
 extension Schedule.Action {
-    /// Whether a firing is retried later if the previous one was still running, or if it failed temporarily.
+    /// Whether a firing is retried after a temporary failure, and postponed while the previous firing is running.
     package var isMadeUpFor: Bool {
         switch self {
         case .publish: true

@@ -21,7 +21,8 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
     func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]? {
         let node = node.value
         if settings.usesRoles, node.ignoresTokens {
-            // Where everybody is an admin, forged claims gain nothing. Believing them lets an application run unchanged.
+            // If every client is an admin, forged claims give no extra rights. Accept the claims unverified, so that an
+            // application can run unchanged.
             let parts = token.utf8.split(separator: UInt8(ascii: "."), maxSplits: 3)
             return node.anonymousRole == AccessPolicy.admin && parts.count == 3 ? base64URLDecode(parts[1]) : nil
         }

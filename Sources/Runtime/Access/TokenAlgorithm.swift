@@ -27,7 +27,7 @@ package enum TokenAlgorithm: String, CaseIterable, Sendable {
         }
     }
 
-    /// The first algorithm that uses the same kind of key.
+    /// The algorithm that represents this kind of key: HS256 for HMAC, RS256 for RSA, otherwise the algorithm itself.
     var family: TokenAlgorithm {
         switch self {
         case .hs256, .hs384, .hs512: .hs256

@@ -28,7 +28,8 @@ package struct TokenKey: Sendable {
         }
     }
 
-    /// Whether the key may be used with an algorithm. Secrets and RSA keys allow all hash sizes, unless they name one.
+    /// Whether the key may be used with an algorithm. Secrets and RSA keys allow all hash sizes, unless the key
+    /// declares an `alg`.
     func allows(_ other: TokenAlgorithm) -> Bool { algorithm == (declared == nil ? other.family : other) }
 
     /// Reads a shared secret from a file. Trailing whitespace is ignored.
@@ -79,7 +80,7 @@ package struct TokenKey: Sendable {
         self.init(identifier: nil, material: .publicKey(key))
     }
 
-    /// A shared secret whose length the caller has accepted.
+    /// Creates a key from a shared secret without checking its length.
     init(secretOfAnyLength secret: [UInt8]) { self.init(identifier: nil, material: .secret(secret)) }
 
     private init(identifier: String?, material: Material, declared: TokenAlgorithm? = nil) {

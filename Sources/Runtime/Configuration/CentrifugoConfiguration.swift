@@ -8,7 +8,7 @@ package struct CentrifugoConfiguration: Sendable {
     private(set) var settings = CentrifugoSettings()
     private(set) var connectionTokens = TokenRules()
     private(set) var subscriptionTokens = TokenRules()
-    /// nil if the server API takes the node's own credentials.
+    /// The key for the server API; nil if the API uses the node's own authentication.
     private(set) var apiKey: String?
     /// Whether API errors have an HTTP status other than 200, even if the request does not ask for that.
     private(set) var usesErrorStatus = false
@@ -42,8 +42,8 @@ package struct CentrifugoConfiguration: Sendable {
         try file.refuseUnsupported()
     }
 
-    /// Keeps the permissions of namespaces from applying to the channels of Pusher apps. An app with an empty prefix
-    /// shares its topics on purpose.
+    /// Reserves the topics of Pusher apps, so that Centrifugo's namespace permissions do not apply to them. An app with
+    /// an empty prefix shares its topics on purpose.
     mutating func reserveTopics(of apps: [PusherApp.Settings]) {
         guard !settings.usesRoles else { return }
         let prefixes: [String] = apps.flatMap { [$0.namespace.publicPrefix, $0.namespace.privatePrefix] }

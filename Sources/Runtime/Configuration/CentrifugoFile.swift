@@ -13,7 +13,7 @@ struct CentrifugoFile {
         // The keys of Centrifugo 5.
         "namespaces.", "token_", "api_key",
     ]
-    /// Keys in those sections that only save bandwidth or memory.
+    /// Keys in the strict sections that are safe to ignore, because they only save bandwidth or memory.
     private static let optimizations: Set<Substring> = [
         "allowed_delta_types", "delta_publish", "allow_channel_compaction", "history_meta_ttl",
     ]
@@ -76,7 +76,7 @@ struct CentrifugoFile {
         }
     }
 
-    /// Throws if a key that was not read would change who may do what.
+    /// Throws if the file has an unsupported key that affects access control.
     func refuseUnsupported() throws(ConfigurationError) {
         let keys = values.keys.filter { key in
             Self.strictSections.contains { key.hasPrefix($0) }

@@ -14,7 +14,8 @@ extension NodeConfiguration {
         struct Listener {
             let key: SettingKey
             let address: HostPort
-            /// Whether the operator did not ask for this address. The node then starts even if it is taken.
+            /// Whether this address is a default rather than configured. If so, the node starts even if the port is in
+            /// use.
             let isDefault: Bool
 
             var isSecure: Bool { key == .mqttTLSListen }

@@ -15,7 +15,7 @@ struct PusherAppReader {
     ]
     private static let idLimit = 40
     private static let keyLimit = 128
-    /// Each app can take three values of ``WireForm/Index``.
+    /// The maximum number of apps. Each app can use three values of ``WireForm/Index``, which has only 16 bits.
     private static let appLimit = 10_000
 
     /// Reads all apps, and checks that they share neither a key nor topics.

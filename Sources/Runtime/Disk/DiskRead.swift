@@ -7,7 +7,7 @@ enum DiskRead: Sendable {
     case scan(ScanTicket, JournalRead, ReadQueue.Reply<JournalChunk>)
     case scrub(ScrubTicket)
 
-    /// What the log thread gets back.
+    /// The result of a read, which is passed back to the log thread.
     enum Outcome: Sendable {
         case page(Result<TopicPage?, StorageError>, TopicRead, ReadQueue.Reply<TopicPage>)
         case scan(Result<ScanBuffer, StorageError>, JournalRead, ReadQueue.Reply<JournalChunk>)

@@ -297,8 +297,8 @@ struct LogLoop: ~Copyable {
         }
     }
 
-    /// - Parameter isRetry: whether a message was not where the index said. The log then reads on this thread, where no
-    ///   segment can change meanwhile, and finds out whether the message is damaged.
+    /// - Parameter isRetry: whether the first attempt did not find a message at its indexed location. The retry reads
+    ///   on the log thread, where segments cannot change, so it can tell whether the message is damaged.
     private mutating func answer(
         _ read: TopicRead, isRetry: Bool = false, _ reply: @escaping ReadQueue.Reply<TopicPage>
     ) {

@@ -37,7 +37,7 @@ struct ReadQueue {
 
     /// The queue of the thread that reads segments.
     private let disk: DiskMailbox<DiskRead?>
-    /// The number of reads that this thread has yet to finish.
+    /// The number of unfinished reads on the thread that reads segments.
     private(set) var inFlight = 0
     /// At this many reads in flight, further reads wait. This bounds the memory of their tickets and buffers.
     private static let inFlightLimit = 16

@@ -238,8 +238,8 @@ class DuplexConnection: ClientConnection {
         }
     }
 
-    /// Renews the token of a login, because the client does not know it. If the user no longer exists, the token
-    /// expires and the connection ends.
+    /// Renews the token of a password login. The client cannot do this, because it never sees the token. If the user no
+    /// longer exists, the token expires and the connection ends.
     private func renewLogin() {
         guard let loginToken, let logins = loop.logins else { return }
         let result = Result { () throws(Refusal) -> String in try logins.renew(loginToken).token }

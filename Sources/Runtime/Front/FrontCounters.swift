@@ -45,7 +45,7 @@ package struct FrontCounters: Equatable, Sendable {
         case inflateRefusals
         /// Webhook events that their receiver accepted.
         case webhooksDelivered
-        /// Webhook events that were given up.
+        /// Webhook events that were dropped without being delivered.
         case webhooksDropped
         /// Webhook requests that failed.
         case webhookFailures

@@ -41,7 +41,7 @@ package final class FrontLoop {
 
     /// The running queries of this loop's sessions.
     var queries: [QueryID: any QueryHandle] = [:]
-    /// Sends the node's webhooks; nil except on the first loop of a node that has any.
+    /// Sends the node's webhooks. Set only on the first loop, and only if webhooks are configured.
     var webhooks: WebhookDriver?
     var queuedReplies = QueuedReplies()
     private var shard: Shard
@@ -415,8 +415,8 @@ package final class FrontLoop {
         shard.advance(to: settings.clock(), into: &effects)
         executeEffects()
         guard shard.nextDeadline <= settings.clock().monotonic + DeliveryTurn.pause else { return }
-        // More work is due, and its timer would fire before the loop polls its sockets. No deadline is earlier than
-        // zero, so nothing sets another timer during the pause.
+        // More work is due, and its timer would fire before the loop polls its sockets, so pause instead. Setting the
+        // wakeup time to zero prevents a new timer during the pause.
         wakeUp?.timer.cancel()
         wakeUp?.at = .zero
         pause.then { if !self.isStopping { self.advance() } }
@@ -502,7 +502,7 @@ package final class FrontLoop {
         return shard.pauseGroups(at: settings.clock(), into: &effects)
     }
 
-    /// Gives a connection no more messages of queue groups. Returns whether it has none left to acknowledge.
+    /// Stops delivering queue group messages to a connection. Returns whether it has no unacknowledged messages left.
     func stopGroupDeliveries(to connection: ConnectionID) -> Bool { shard.stopGroupDeliveries(to: connection) }
 
     /// The maximum random reconnect delay. It keeps clients that are moved together from reconnecting together.

@@ -3,11 +3,11 @@ import NIOCore
 
 /// Interrupts long work, so that an event loop can serve its sockets. Confined to its loop.
 ///
-/// SwiftNIO polls the sockets only when no task is ready. So all work shares one pause. With a timer each, two jobs
-/// would run in each other's pauses.
+/// SwiftNIO polls the sockets only when no task is ready, so all jobs must pause together. If each job had its own
+/// timer, one job would run while another paused, and the sockets would not be polled.
 final class LoopPause {
     private let eventLoop: any EventLoop
-    /// At most one entry for each kind of the loop's work, and one for each connection.
+    /// The paused jobs: at most one per kind of work, and one per connection.
     private var waiting: [() -> Void] = []
 
     init(on eventLoop: any EventLoop) {
@@ -18,7 +18,8 @@ final class LoopPause {
     func then(_ work: @escaping () -> Void) {
         waiting.append(work)
         guard waiting.count == 1 else { return }
-        // The current task may still schedule a flush, which would use up the pause. The inner task runs after it.
+        // The current task may still schedule a flush, which would use up the pause. Defer twice, so that the pause
+        // starts after that flush.
         let tasks = eventLoop.assumeIsolated()
         tasks.execute {
             tasks.execute { tasks.scheduleTask(in: DeliveryTurn.pause.timeAmount) { self.end() } }

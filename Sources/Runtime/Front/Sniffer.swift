@@ -7,7 +7,7 @@ import WebSocket
 /// WebSocket upgrades and event streams are accepted here, without creating any HTTP handlers. Everything else,
 /// including invalid requests, goes unchanged to an ``HTTPRelay``, which also handles later upgrades.
 ///
-/// MQTT is recognized by its first bytes, with which no HTTP request can begin.
+/// MQTT is recognized by its first bytes, which never start a valid HTTP request.
 final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundOut = ByteBuffer

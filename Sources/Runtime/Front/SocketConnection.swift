@@ -6,7 +6,7 @@ import NIOCore
 /// boundaries of messages itself.
 final class SocketConnection: DuplexConnection {
     override func handlerAdded(context: ChannelHandlerContext) {
-        // There are no pings on this transport. If the client disables its own, the kernel detects a dead peer.
+        // The node sends no pings on this transport. TCP keepalive detects a dead client that sends no pings either.
         do { try context.channel.syncOptions?.setOption(.socketOption(.so_keepalive), value: 1) } catch {
             // The channel has just closed; `channelInactive` follows.
         }

@@ -78,7 +78,7 @@ struct HTTPServing: Sendable {
         }
     }
 
-    /// The 421 response if the parameter `node` names another node (RFC 9110     /// The 429 response15.5.20). A load balancer may send a
+    /// The 421 response if the parameter `node` names another node (RFC 9110 §15.5.20). A load balancer may send a
     /// request to any node.
     private func refusalIfMisdirected(_ request: Request) -> Response? {
         let own = rest.services.identity

@@ -25,7 +25,7 @@ extension RESTEndpoint {
     }
 
     /// `GET /api/v1/status`: this node's load, health and metrics. Unlike `/metrics`, it needs a token, so a proxy can
-    /// let it pass.
+    /// safely expose it.
     func nodeStatus(_ request: Request, _ context: RoostContext) async throws -> Response {
         try await requireMonitoring(request, context)
         let report: StatusReport = try await withCheckedThrowingContinuation { continuation in

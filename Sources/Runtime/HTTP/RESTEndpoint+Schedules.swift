@@ -4,7 +4,7 @@ import HummingbirdCore
 import JSON
 import Model
 
-/// `/api/v1/schedules`: users can schedule what they are allowed to do themselves. They see and remove their own
+/// `/api/v1/schedules`: users can schedule only actions that they may perform directly. They see and remove their own
 /// schedules; admins see and remove all schedules.
 extension RESTEndpoint {
     func listSchedules(_ request: Request, _ context: RoostContext) async throws -> Response {

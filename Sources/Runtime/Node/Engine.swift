@@ -231,7 +231,7 @@ package final class Engine: Sendable {
         }
     }
 
-    /// Logs when the system clock has jumped, and when the node follows it again.
+    /// Logs when the system clock jumps, and when the node's clock matches it again.
     private func reportJump(from known: inout Int64) {
         let deviation = SystemCalendar.shared.deviation
         defer { known = deviation }

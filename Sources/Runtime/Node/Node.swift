@@ -142,7 +142,7 @@ package enum Node {
         return outcome ?? .stopped
     }
 
-    /// Opens the ports that are only for MQTT. A default port may be taken, such as by another node on this machine.
+    /// Opens the MQTT-only ports. A default port may already be in use, for example by another node on this machine.
     private static func listenForMQTT(
         _ front: Front, _ configuration: NodeConfiguration, _ logger: Logger
     ) async throws -> [FrontListener] {

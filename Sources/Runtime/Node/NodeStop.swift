@@ -48,7 +48,8 @@ struct NodeStop {
         let window = nodes.isEmpty ? .zero : window
         await front.drain(within: window, nodes: nodes)
         await wait(atMost: window) { await front.clientCount() == 0 }
-        // The members that have this node's messages can be connected to any node.
+        // Wait for acknowledgements even if this node has no clients left: group members on other nodes may still hold
+        // its messages.
         await wait(atMost: ClientConnection.ackLimit) { await front.pauseGroups() }
         // Limit the wait for clients that ignore the close.
         let grace: Duration = nodes.isEmpty ? .seconds(1) : ClientConnection.ackLimit + ClientConnection.moveLimit

@@ -310,7 +310,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     package func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
         // Matching can be slow, so use a copy of the registry instead of holding the lock.
         let (registry, tree) = (registry, FilterTree(filters))
-        // Exact names need no scan of all topics. Each subscription that waits for its topic announces one.
+        // Look up exact names directly instead of scanning all topics. They are common: every subscription that waits
+        // for its topic announces an exact name.
         let names = filters.compactMap(\.exact)
         let candidates = names.count == filters.count ? names.compactMap { registry.topic($0) } : registry.liveTopics
         let topics = candidates.filter { $0.durability == .memory && tree.hasMatch(for: $0.name) }

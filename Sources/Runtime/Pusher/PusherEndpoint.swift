@@ -10,8 +10,8 @@ struct PusherEndpoint: Sendable {
     private let rest: RESTEndpoint
     private let apps: PusherApps
 
-    /// The maximum number of connections in a presence channel whose users can be listed. It is above the number at
-    /// which subscriptions are refused, because clients can join on several nodes at once.
+    /// Users are listed only for presence channels with at most this many connections. The value exceeds the
+    /// subscription limit, because clients that join on several nodes at once can overshoot that limit.
     private static let listedConnections = 2 * ShardSettings().listedMembersOfUsers
 
     init(rest: RESTEndpoint) {
@@ -106,8 +106,8 @@ struct PusherEndpoint: Sendable {
     private func channels(
         of app: PusherApp, prefix: String, _ attributes: Set<PusherAttribute>, _ context: RoostContext
     ) async throws -> [PusherChannelState] {
-        // The answer to any presence query comes after all earlier presence events. So the loop's counts then include
-        // every subscription that this node has confirmed.
+        // Use a presence query as a barrier: its answer follows all earlier presence events. The loop's counts then
+        // include every subscription that this node has confirmed.
         _ = try await presence(of: .audit, limit: 0)
         var states: [PusherChannelState] = []
         for (topic, subscriptions) in await rest.front(of: context).occupiedTopics() {

@@ -11,7 +11,7 @@ struct WebhookClient: Sendable {
     /// nil for plain HTTP.
     private let security: NIOSSLContext?
 
-    /// The time limit for connecting, and again for the head of the response.
+    /// The timeout for connecting. The same timeout then applies to receiving the response head.
     private static let timeout = TimeAmount.seconds(10)
 
     enum Failure: Error, CustomStringConvertible {

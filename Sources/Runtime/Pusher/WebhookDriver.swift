@@ -36,7 +36,7 @@ final class WebhookDriver {
 
     var isBusy: Bool { webhooks.isBusy }
 
-    /// Gives the core an input.
+    /// Passes an input to ``PusherWebhooks`` and performs the resulting effects.
     func run(_ input: (inout PusherWebhooks, Now, inout [PusherWebhooks.Effect]) -> Void) {
         var effects: [PusherWebhooks.Effect] = []
         input(&webhooks, loop.settings.clock(), &effects)

@@ -21,7 +21,7 @@ package struct AnnouncementProgress {
     private struct Presence {
         /// The version that is queued or sent; 0 for none.
         var told: UInt64 = 0
-        /// The version that the peer has after it receives all sent frames.
+        /// The version that the peer will have once all sent frames arrive.
         var sent: UInt64 = 0
         /// The version that the peer has received.
         var received: UInt64 = 0

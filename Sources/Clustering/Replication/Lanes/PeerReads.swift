@@ -107,7 +107,8 @@ package struct PeerReads {
     /// Converts a part of the log to items for a peer that has lost records. Returns nil if no such read is running.
     package mutating func receiveRepair(_ chunk: JournalChunk) -> [LaneItem]? {
         if hasStaleRepairRead {
-            // The chunk says nothing about the new request. Continuing after it would skip records.
+            // This chunk was read for the replaced request. Continuing from its end would skip records of the new
+            // request.
             hasStaleRepairRead = false
             return []
         }

@@ -1,7 +1,7 @@
 import Model
 
 extension ByteWriter {
-    /// Appends an array as it is in memory. All supported processors are little-endian.
+    /// Appends the raw bytes of an array. This is portable because all supported processors are little-endian.
     mutating func array(_ numbers: [some FixedWidthInteger & BitwiseCopyable]) {
         numbers.withUnsafeBytes { run($0) }
     }

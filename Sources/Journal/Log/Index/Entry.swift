@@ -52,7 +52,7 @@ extension Entry: Packable {
         static let segment = 5
     }
 
-    /// Limits the sequence and the offset, and the numbers that must fit into 32 or 8 bits.
+    /// The valid ranges of the sequence, the offset, and the columns that must fit into 32 or 8 bits.
     static let validColumns: [ValidColumn] =
         [(0, 1..<ByteReader.ordinalLimit), (3, 1..<ByteReader.ordinalLimit), (9, 0..<256)]
         + (5...8).map { (column: Int) -> ValidColumn in (column, 0..<0x1_0000_0000) }

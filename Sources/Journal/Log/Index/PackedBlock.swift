@@ -107,7 +107,7 @@ extension PackedBlock {
         words = try reader.array()
         guard words.count == rows * Int(rowWidth) / 64 + 2 else { throw .invalid("length of a block") }
         for (column, range) in valid {
-            // Usually the bounds are enough, and no row must be read.
+            // If the column's bounds are within the valid range, there is no need to check each row.
             if range.contains(lowest[column]), range.contains(bounds(ofColumn: column).upperBound) { continue }
             let start = (0..<column).reduce(0) { $0 + Int(widths[$1]) }
             for row in 0..<rows where !range.contains(number(in: column, at: row * Int(rowWidth) + start)) {
@@ -117,5 +117,5 @@ extension PackedBlock {
     }
 }
 
-/// A column, and the numbers that a file may contain in it.
+/// A column and its range of valid values, used to validate a file.
 package typealias ValidColumn = (column: Int, range: Range<UInt64>)

@@ -155,7 +155,7 @@ extension PackedList {
         }
     }
 
-    /// - Parameter valid: the numbers that each column may contain. Columns that are not listed may contain any.
+    /// - Parameter valid: the range of valid values for each column. Columns that are not listed are not checked.
     package init(from reader: inout ByteReader, valid: [ValidColumn]) throws(FormatError) {
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             let rows = try reader.index(in: 1..<Self.blockSize + 1)

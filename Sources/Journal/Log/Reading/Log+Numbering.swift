@@ -6,7 +6,7 @@ extension Log {
         read.numberedHeads.map { MessageNumbers(topic: topic, heads: $0, epochs: epochs) }
     }
 
-    /// Finds where a numbered read starts. Returns an empty page at that place, and how many messages to read from there.
+    /// Finds where a numbered read starts. Returns an empty page at that position, and the number of messages to read.
     func start(
         of numbered: NumberedRead, _ read: TopicRead, in topic: MessageIndex, at now: WallTime
     ) -> (page: TopicPage, count: Int) {
@@ -33,8 +33,9 @@ extension Log {
 
     /// Whether the log can still convert the numbers that an earlier run of this node assigned.
     ///
-    /// A crash can lose the end of the log, and the next run then reuses those numbers. Only for the previous run is it
-    /// known where its log ended. Numbers also shift at a restart if the log has forgotten one of the topic's partitions.
+    /// A crash can lose the end of the log, and the next run then reuses those numbers. The node knows where the
+    /// previous run's log ended, but not where older runs ended. Numbers also shift at a restart if the log has
+    /// forgotten one of the topic's partitions.
     private func keepsNumbers(of epoch: Epoch, before current: Origin, in name: TopicName, at now: WallTime) -> Bool {
         let earlier = epochs.lastTimes.keys.filter { $0.node == current.node && $0.epoch < current.epoch }
         guard earlier.max()?.epoch == epoch, let topic = registry.topic(name) else { return false }

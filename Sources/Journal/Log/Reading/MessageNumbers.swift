@@ -35,7 +35,8 @@ struct MessageNumbers {
         if index < partition.count, partition[index].offset == receipt.offset {
             return number(at: partition[index].sequence)
         }
-        // Retention has already dropped the message. The later messages that it has dropped must not count.
+        // Retention has already dropped this message. Subtract the later messages of its partition that were dropped
+        // too.
         let later = partition.offset(before: index).subtractingWithSaturation(receipt.offset)
         return number(at: receipt.sequence).subtractingWithSaturation(later)
     }
@@ -63,19 +64,19 @@ struct MessageNumbers {
             if isSeen(middle) { low = middle } else { high = middle - 1 }
         }
         var seen = cursor(at: low)
-        // Retention goes by time, so it can drop a message that arrived late before the reader has seen it.
+        // Retention drops messages in timestamp order, so it can drop a late arrival that the reader has not seen yet.
         for partition in topic.partitions where partition.droppedSequence > low {
             seen.rewind(partition.partition, before: partition.droppedThrough)
         }
         return seen
     }
 
-    /// Removes the partitions that the log has forgotten from a cursor that has read them to the end.
+    /// Removes a cursor's entries for forgotten partitions that the reader has read to the end.
     func withoutForgotten(_ cursor: Cursor) -> Cursor {
         Cursor(cursor.offsets.filter { forgotten[$0.key] != $0.value })
     }
 
-    /// The cursor from which the newest messages before `end` fill a page, and how many messages these are.
+    /// Selects the newest messages before `end` that fit into a page. Returns the cursor before them and their count.
     func page(before end: Cursor, limits: PageLimits, at now: WallTime) -> (start: Cursor, count: Int) {
         var (limits, count) = (limits, 0)
         var next = topic.partitions.map { partition in partition.firstIndex { $0.offset > end[partition.partition] } }

@@ -5,8 +5,9 @@ import NIOCore
 /// Output that waits until a congested client has read what is already queued.
 ///
 /// The shard stops delivering to a congested client, but by then it may have emitted a whole slice of messages. Some
-/// are encoded for each subscription, which could take gigabytes. Here they wait unencoded and share their payloads.
-/// The backlog is bounded by that slice, and by the limits on unread replies and presence events.
+/// protocols encode a message once per subscription, which could take gigabytes. In the backlog, messages stay
+/// unencoded and share their payloads. The backlog is bounded by that slice, and by the limits on unread replies and
+/// presence events.
 final class Backlog {
     /// A backlog starts when more bytes than this are queued for a client: 2 MiB.
     static let threshold = 2 << 20

@@ -19,10 +19,10 @@ extension ClientConnection {
         if outbound.queue.isEmpty { loop.stopDirectSend(connection) }
         outbound.queue.append(bytes)
         outbound.queuedBytes += bytes.readableBytes
-        // Held output never congests the connection, so nothing else would limit it.
+        // Held output does not count as congestion, so only this check limits its size.
         if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
         if outbound.isFull { sendQueue() }
-        // Even with nothing left to send, the flush renews the budget of the compressor.
+        // Flush even if nothing is left to send, because the flush resets the compression budget.
         needsFlush()
     }
 
