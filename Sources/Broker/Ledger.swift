@@ -65,7 +65,8 @@ extension Ledger {
     func write(_ draft: Draft, creating topic: TopicCreation) -> Result<Receipt, Refusal> {
         let result = publish([draft])[0]
         guard case .failure(.topicUnknown) = result else { return result }
-        // If the creation fails, another loop was faster, or the second attempt reports the reason.
+        // A failure can be ignored here. Either another loop has just created the topic, or the second attempt to
+        // publish reports the reason.
         _ = createTopic(topic)
         return publish([draft])[0]
     }

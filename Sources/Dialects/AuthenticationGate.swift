@@ -8,7 +8,7 @@ import JSON
 package struct AuthenticationGate: Sendable {
     /// The size limit of a message before authentication: 20 KiB, enough for the longest accepted token (16 KiB).
     package static let messageLimit = 20_480
-    /// The size limit of all text messages before authentication together: 256 KiB.
+    /// The maximum total size of the text messages that a client sends before it authenticates: 256 KiB.
     package static let totalLimit = 262_144
     /// Lets all messages pass, for conversations that refuse early messages themselves. The size limits still apply.
     static let open = AuthenticationGate(key: "", allowed: [])

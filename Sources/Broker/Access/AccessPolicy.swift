@@ -80,7 +80,7 @@ package struct AccessPolicy: Equatable, Sendable {
     func rule(for name: TopicName) -> TopicRule? { topicRules.first { $0.filter.matches(name) } }
 
     /// The owner and the permission mask that a missing topic will get from its rule; nil unless the rule sets both.
-    /// A subscriber that waits for such a topic can be refused at once.
+    /// With them, the node can refuse a subscriber before the topic exists.
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         guard let rule = rule(for: name), let owner = rule.owner, let permission = rule.permission else { return nil }
         return TopicCreation(
@@ -283,8 +283,8 @@ extension TopicDefinition {
         }
     }
 
-    /// Whether ``Principal/delegatedRights`` can allow the action. Such a principal always counts as a guest: its name
-    /// comes from another application, and may equal the owner's name.
+    /// Whether ``Principal/delegatedRights`` can allow the action. A principal with delegated rights always counts as a
+    /// guest, because its name comes from another application and may equal the owner's name.
     fileprivate func allowsDelegated(_ action: AccessAction) -> Bool {
         let needed: PermissionMask.Rights = action == .read ? .read : .execute
         return kind == .stream && settings.permission.guest.contains(needed)

@@ -6,7 +6,7 @@ package struct ChannelOptions: Sendable {
     package var missingTopic = MissingTopic.refuse
     /// Rights that the session has on the topic while the subscription lasts. See ``Principal/grants``.
     ///
-    /// The protocol must have verified the client's claim to them, for example by checking a signature.
+    /// The protocol must first verify that the client may have these rights, for example by checking a signature.
     package var grant: TopicRights = []
     /// How a topic member is shown to the others; nil to show the session's user.
     package var identity: MemberIdentity?
@@ -35,7 +35,7 @@ package struct TopicDefaults: Sendable {
     package var durability = TopicDefinition.Durability.disk
     /// nil for the node's default.
     package var retention: Retention?
-    /// Used instead of the node's default if that is unlimited.
+    /// The retention to use instead of the node's default, if that default is unlimited.
     package var fallbackRetention: Retention?
     /// nil for the node's default.
     package var permission: PermissionMask?

@@ -33,10 +33,11 @@ package enum Command: Sendable {
     /// Replaces the session's principal with one that the protocol has verified itself. Takes effect before the next
     /// request. Answered by ``Reply/authenticated(_:)``.
     indirect case assume(Principal)
-    /// Reports the counted subscriptions of each topic as ``Notice/presenceCount(_:_:)``: now, and whenever the topic
-    /// becomes occupied or vacant. Replaces the previous list. Answered by ``Reply/pong`` after the first reports.
+    /// Watches a list of topics, and replaces the previous list. The session gets each topic's number of counted
+    /// subscriptions as ``Notice/presenceCount(_:_:)``: once now, and again whenever the topic becomes occupied or
+    /// vacant. Answered by ``Reply/pong`` after the first reports.
     ///
-    /// No permission is checked, so the protocol must have verified the client's claim to the list.
+    /// No permission is checked, so the protocol must first verify that the client may watch these topics.
     case watchOccupancy([TopicName])
     /// Lists who is present in a topic.
     case presence(TopicName)

@@ -34,8 +34,8 @@ extension Message {
     /// The payload as one JSON value.
     package var json: [UInt8] { contentType.json(of: payload) }
 
-    /// The headers that clients may see, as a JSON object; nil if there are none. Of several headers with the same name,
-    /// it contains the first.
+    /// The headers that clients may see, as a JSON object; nil if there are none. If several headers have the same
+    /// name, the object contains only the first.
     package var headersJSON: [UInt8]? {
         guard headers.contains(where: { !$0.isReserved }) else { return nil }
         var writer = JSONWriter()

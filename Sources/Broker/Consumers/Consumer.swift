@@ -1,13 +1,16 @@
 import DequeModule
 import Model
 
-/// A consumer that is open on this event loop. It is a class because the shard works on it while it changes its other
-/// parts. Only ``Consumers`` keeps a reference between turns.
+/// A consumer that is open on this event loop.
+///
+/// This is a class, so that the shard can change a consumer and the shard's other parts in the same call. Only
+/// ``Consumers`` keeps a reference between turns.
 final class Consumer {
     enum Stage {
         /// The directory has not answered yet.
         case claiming
-        /// The consumer waits until its term is replicated, and looks for the topics in which it is behind.
+        /// The consumer waits until the record that names its new holder is replicated. It also looks for the topics in
+        /// which it has unread messages.
         case resuming(OpenedConsumer)
         case open
     }
@@ -46,7 +49,7 @@ final class Consumer {
     /// Whether the consumer's position is stored.
     var isDurable: Bool { saves.isEnabled }
 
-    /// Returns what to store, and the serial of the last delivery in it.
+    /// Returns the snapshot to store, and the serial of the last delivery in that snapshot.
     func snapshot(isFinal: Bool) -> (snapshot: ConsumerSnapshot, serial: UInt64) {
         let progress = ConsumerProgress(
             subscriptions: subscriptions.started, state: state, sessions: sessions, lastNumber: window.lastNumber,
@@ -56,7 +59,7 @@ final class Consumer {
         return (snapshot, progress.deliveries.last?.id.serial ?? 0)
     }
 
-    /// The subscriptions outside groups that want a message.
+    /// The subscriptions that want a message. Subscriptions to groups are left out.
     func subscriptions(for message: Message) -> [ConsumerSubscription] {
         if let session = message.excludedSession, sessions.contains(session) { return [] }
         let matches = subscriptions.matching(message.topic)
@@ -64,7 +67,8 @@ final class Consumer {
         return matches.filter { !$0.skipsOwn }
     }
 
-    /// The highest guarantee of the subscriptions, or the publisher's if that is lower.
+    /// Returns the highest guarantee among the subscriptions. If the publisher chose a lower guarantee, returns that
+    /// one.
     func guarantee(of message: Message, for subscriptions: [ConsumerSubscription]) -> DeliveryGuarantee {
         let wanted = subscriptions.lazy.map(\.guarantee).max() ?? .unacknowledged
         guard wanted > .unacknowledged, let name = options.guaranteeHeader,
@@ -93,7 +97,7 @@ struct Consumers {
     /// The number of filters that the consumers read.
     private(set) var filterCount = 0
 
-    /// Whether any consumer reads topics, so that the caller must offer it messages.
+    /// Whether any consumer has a filter. If so, the caller must offer new messages to the consumers.
     var hasFilters: Bool { filterCount > 0 }
 
     subscript(id: ConsumerID) -> Consumer? { all[id] }
@@ -122,7 +126,8 @@ struct Consumers {
         countsOfFilters[filter] = countsOfFilters[filter].flatMap { $0 > 1 ? $0 - 1 : nil }
     }
 
-    /// The number of subscriptions that match each topic. Wildcards are counted until `limit` names have been checked.
+    /// The number of subscriptions that match each topic. After checking `limit` topic names, this stops counting
+    /// wildcard subscriptions.
     func counts(among topics: Topics, limit: Int) -> [TopicName: UInt64] {
         var (counts, left): ([TopicName: UInt64], Int) = ([:], limit)
         for (filter, count) in countsOfFilters where left > 0 || filter.exact != nil {

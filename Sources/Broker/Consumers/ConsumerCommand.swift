@@ -14,16 +14,16 @@ package enum ConsumerCommand: Sendable {
     case unsubscribe([ConsumerSubscription.ID])
     /// Completes a delivery and frees its number.
     case acknowledge(UInt16)
-    /// Confirms that the client has an exactly-once delivery. ``ConsumerNotice/released(_:)`` follows when this fact is
-    /// replicated. The client then acknowledges the delivery.
+    /// Confirms that the client has received an exactly-once delivery. When the confirmation is replicated, the session
+    /// gets ``ConsumerNotice/released(_:)``. The client then acknowledges the delivery.
     case confirmReceipt(UInt16)
     /// Delivers a message that the protocol has read itself, such as a retained message. The delivery carries `tag`,
     /// which has 1 to 255 bytes.
     case enqueue(Sequenced, DeliveryGuarantee, tag: [UInt8])
     /// Replaces the protocol's own state, at most 64 KiB. The reply is sent when the state is replicated.
     case setState([UInt8])
-    /// Releases the consumer. `expiry` replaces ``ConsumerOptions/expiry`` unless it is nil. A connection that ends
-    /// without this command keeps its expiry and its will.
+    /// Releases the consumer. If `expiry` is not nil, it replaces ``ConsumerOptions/expiry``. If the connection ends
+    /// without this command, the consumer keeps its expiry and its will.
     case close(expiry: Duration?, keepsWill: Bool)
 }
 
@@ -37,7 +37,8 @@ package struct ConsumerOptions: Sendable {
     package var expiry: Duration
     /// The maximum number of unacknowledged deliveries. Values above 1,000 count as 1,000.
     package var window: Int
-    /// When an unacknowledged message is sent again on the same connection; nil for never.
+    /// How long to wait for an acknowledgement before sending the message again on the same connection; nil to wait
+    /// forever.
     package var ackTimeout: Duration?
     /// The header with which a publisher lowers the guarantee of a message. Its first byte is the raw value of a
     /// ``DeliveryGuarantee``. Messages without it get the guarantee of the subscription.
@@ -54,11 +55,12 @@ package struct ConsumerOptions: Sendable {
     }
 }
 
-/// A message that the cluster publishes after a consumer has lost its connection, or its node.
+/// A message that the cluster publishes after a consumer's connection is lost or its node has failed.
 package struct LastWill: Sendable {
     /// The permission to publish it is checked when the consumer is opened. At most 128 KiB.
     package var message: Command.Publish
-    /// The will is dropped if the consumer is resumed within this time. It is published earlier if the consumer ends.
+    /// How long the cluster waits before it publishes the will. If the consumer is resumed during the wait, the will is
+    /// dropped. If the consumer ends during the wait, the will is published at once.
     package var delay: Duration
 
     package init(_ message: Command.Publish, delay: Duration) {
@@ -73,7 +75,7 @@ package enum DeliveryGuarantee: UInt8, Comparable, Sendable {
     case unacknowledged
     /// The message is delivered again until the client acknowledges it.
     case atLeastOnce
-    /// The delivery's number is replicated before it is sent, so the client can recognize every repeat.
+    /// The node replicates the delivery's number before it sends the message, so the client can recognize every repeat.
     case exactlyOnce
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
@@ -122,7 +124,8 @@ package enum ConsumerReply: Sendable {
 /// A consumer that a session has just opened. Its unacknowledged deliveries follow, in their original order.
 package struct OpenedConsumer: Sendable {
     package let isResumed: Bool
-    /// Stays the same when the consumer is resumed, and differs from that of earlier consumers with the same name.
+    /// Tells this consumer apart from earlier consumers with the same name. It does not change when the consumer is
+    /// resumed.
     package let generation: UInt64
     package let subscriptions: [ConsumerSubscription]
     /// The value of the last ``ConsumerCommand/setState(_:)``.
@@ -139,7 +142,8 @@ package struct OpenedConsumer: Sendable {
 /// What a consumer tells its session.
 package enum ConsumerNotice: Sendable {
     case delivery(ConsumerDelivery)
-    /// The message with this number will never be sent again. Repeated after a resume until it is acknowledged.
+    /// The message with this number will never be sent again. Each resume repeats this notice, until the client
+    /// acknowledges the delivery.
     case released(UInt16)
     /// An enqueued message was dropped before it was sent, for example because the session may no longer read it.
     case withdrawn

@@ -8,7 +8,7 @@ enum ConsumerLimits {
     static let willBytes = 128 << 10
     /// The total size of the filters and options of a stored consumer.
     static let subscriptionBytes = 128 << 10
-    /// The number of topics with messages that a stored consumer can subscribe to.
+    /// The maximum number of topics that a stored consumer can subscribe to. Only topics with messages count.
     static let topics = 20_000
     static let groupsPerConsumer = 100
     static let membersPerGroup = 1_000
@@ -23,21 +23,22 @@ enum ConsumerLimits {
     static let window = 1_000
     /// How many messages a consumer reads ahead of its window. Further messages remain in the log.
     static let readAhead = 256
-    /// The size of the deliveries in memory at which a consumer stops reading.
+    /// A consumer stops reading when its deliveries in memory reach this size.
     static let windowBytes = 4 << 20
-    /// The size of a record at which no further cursors are added. After a resume, the topics that were left out start
-    /// at their oldest message.
+    /// Once a record has this size, no further cursors are added to it. After a resume, the topics without a cursor
+    /// start at their oldest message.
     static let progressBytes = 1 << 20
     /// How many of a consumer's latest sessions count for ``ConsumerSubscription/skipsOwn``.
     static let sessions = 4
 
-    /// How long a resumed consumer waits for messages that its previous node had and this node lacks. They are then
-    /// reported as lost.
+    /// How long a resumed consumer waits for messages that reached its previous node but have not reached this node.
+    /// After this time, the messages are reported as lost.
     static let replicationWait: Duration = .seconds(60)
     /// How often a consumer checks whether these messages have arrived.
     static let replicationPoll: Duration = .milliseconds(50)
     /// How long a new group member waits for the group to start. Its subscription is then refused.
     static let admissionWait: Duration = .seconds(10)
-    /// When a group gives a message to another member, if the first member has no timeout of its own.
+    /// How long a group waits for an acknowledgement before it gives the message to another member. Applies only to
+    /// members without a timeout of their own.
     static let groupAckTimeout: Duration = .seconds(60)
 }

@@ -51,8 +51,8 @@ package enum ConsumerMessage: Sendable {
     package struct Inquiry: Sendable {
         let origin: Origin
         let number: UInt64
-        /// When the asking node began to open the consumer; nil if it only wants to read the record. Of two concurrent
-        /// attempts to open a consumer, the later one wins.
+        /// When the asking node began to open the consumer; nil if it only wants to read the record. If two nodes try
+        /// to open a consumer concurrently, the later attempt wins.
         let opensAt: WallTime?
     }
 

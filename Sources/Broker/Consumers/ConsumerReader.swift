@@ -19,16 +19,17 @@ struct ConsumerReader {
         var isBuffered = false
     }
 
-    /// Whether cursors are needed for all topics. A consumer that is not stored needs them only where it is behind.
+    /// Whether the reader keeps a cursor for every topic. A consumer that is not stored needs cursors only for the
+    /// topics in which it is behind.
     private let keepsCursors: Bool
     private(set) var cursors: [TopicName: Cursor] = [:]
     private var backlogs: [TopicName: Backlog] = [:]
     /// The topics to read, in order.
     private var turns = ArrivalList<TopicName>()
-    /// Topics with a backlog that no member of the group may consume.
+    /// Topics whose backlog is set aside, because no member of the group may consume them.
     private var parked = ArrivalList<TopicName>()
     private var running: (id: ReadID, purpose: Purpose)?
-    /// Until when the consumer waits for messages that its previous node had.
+    /// When the consumer stops waiting for messages that reached its previous node but have not reached this node.
     private(set) var waitsUntil = MonotonicTime.zero
     /// This node's sequence number when the consumer was opened.
     private(set) var openedAfter: UInt64 = 0
@@ -60,7 +61,7 @@ struct ConsumerReader {
         for (partition, offset) in cursor.offsets { cursors[topic, default: Cursor()].advance(partition, to: offset) }
     }
 
-    /// Leaves the live stream just before its latest message.
+    /// Stops following a topic's live stream. The backlog starts with `item`, the topic's latest message.
     mutating func fallBehind(before item: Sequenced, _ message: Message, heads: Cursor) {
         merge(heads, in: message.topic)
         cursors[message.topic]?.rewind(item.record.partition(of: message), before: message.offset)

@@ -9,11 +9,11 @@ struct ConsumerSaves {
         /// Exactly-once deliveries up to this serial can be sent.
         case send(through: UInt64)
         case release(PendingDelivery.ID)
-        /// The group has its starting point, so its members can be told.
+        /// The group's starting point is stored, so tell its members that the group has started.
         case admitMembers
     }
 
-    /// The delay of a save that nobody waits for. Each 64 KiB of the record adds the same delay again.
+    /// The delay of a save that nobody waits for. The delay grows by this amount for each 64 KiB of the record.
     private static let lazyDelay: Duration = .seconds(1)
     private static let retryDelay: Duration = .seconds(1)
     /// The minimum time between two saves, for each full 64 KiB of the record. A request of a few bytes can cause a

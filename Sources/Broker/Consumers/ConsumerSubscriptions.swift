@@ -8,7 +8,7 @@ struct ConsumerSubscriptions {
     private var wildcards = SessionWildcards()
     /// Subscriptions whose starting point is not known yet. They are not stored.
     private var starting: Set<ID> = []
-    /// Why subscriptions failed to start, until the reply is sent.
+    /// Why subscriptions failed to start. Each reason is kept until the reply is sent.
     private var failures: [ID: Refusal] = [:]
     /// The filters whose memory topics the other nodes forward for this consumer.
     private var interests: Set<TopicFilter> = []
@@ -39,7 +39,7 @@ struct ConsumerSubscriptions {
         return all[ID(filter, group: String(decoding: name, as: UTF8.self))]
     }
 
-    /// The subscriptions outside groups that match a topic.
+    /// The subscriptions that match a topic. Subscriptions to groups are left out.
     mutating func matching(_ topic: TopicName) -> [ConsumerSubscription] {
         if let lastMatch, lastMatch.topic == topic { return lastMatch.subscriptions }
         let found = ([TopicFilter(topic)] + wildcards.matching(topic)).compactMap { all[ID($0)] }

@@ -1,8 +1,8 @@
 import DequeModule
 import Model
 
-/// The messages that a consumer has read and its client has not acknowledged. Each has a 16-bit number that stays the
-/// same until then. Messages are sent in the order in which they were added.
+/// The messages that a consumer has read and its client has not acknowledged. Each message keeps the same 16-bit number
+/// until it is acknowledged. Messages are sent in the order in which they were added.
 struct DeliveryWindow {
     /// The maximum number of deliveries in a record. Only messages that the protocol has enqueued can exceed it.
     static let storedLimit = ConsumerLimits.window + 2 * ConsumerLimits.readAhead
@@ -16,7 +16,8 @@ struct DeliveryWindow {
     private var bytes = 0
     /// How many of the deliveries come from groups.
     private(set) var assignedCount = 0
-    /// The numbers of all deliveries up to this serial are replicated.
+    /// The serial of the last delivery whose number is replicated. The numbers of all earlier deliveries are replicated
+    /// too.
     private(set) var savedThrough: UInt64 = 0
     /// A lower bound on the deadlines of the deliveries in flight.
     private(set) var nextTimeout = MonotonicTime.distantFuture
@@ -33,7 +34,8 @@ struct DeliveryWindow {
     /// Whether another delivery may be in flight.
     var isOpen: Bool { deliveries.count - queue.count < size }
 
-    /// How many more messages the consumer may read. It is negative after a page has exceeded the limit.
+    /// How many more messages the consumer may read. Negative if a page from the log had more messages than there was
+    /// room for.
     var room: Int {
         let room = size + ConsumerLimits.readAhead - deliveries.count
         return bytes < ConsumerLimits.windowBytes ? room : min(0, room)
@@ -105,7 +107,8 @@ struct DeliveryWindow {
 
     // MARK: Saving and resuming
 
-    /// The deliveries to store, in order. A group stores its own.
+    /// The deliveries to store, in order. Deliveries that a group has assigned are left out, because the group stores
+    /// them.
     var stored: [PendingDelivery] {
         let sent = inFlight { $0.assignment == nil }.reversed()
         let queued = queue.lazy.map { deliveries[$0]! }.filter { $0.assignment == nil }
@@ -120,7 +123,8 @@ struct DeliveryWindow {
         (last.number, savedThrough) = (lastNumber, last.serial)
     }
 
-    /// The first queued deliveries whose messages can be loaded in one read with that of `first`.
+    /// Returns the deliveries near the front of the queue that can share a log read with `first`. They still need their
+    /// messages, and are in the same topic and partition, at or after its offset.
     func unloaded(like first: PendingDelivery) -> [PendingDelivery] {
         queue.prefix(ConsumerLimits.readAhead).map { deliveries[$0]! }
             .filter { $0.needsMessage && $0.partition == first.partition && $0.topic == first.topic }
@@ -138,7 +142,8 @@ struct DeliveryWindow {
 struct PendingDelivery {
     struct ID: Equatable {
         var number: UInt16 = 0
-        /// Counts the deliveries of a window. Unlike the number, it is never reused.
+        /// The delivery's sequence number in its window. Unlike the 16-bit number that the client sees, a serial is
+        /// never reused.
         var serial: UInt64 = 0
     }
 
@@ -163,7 +168,7 @@ struct PendingDelivery {
     var stage = Stage.unconfirmed
     /// Whether the message may have been sent.
     var wasSent = false
-    /// Whether it may have been sent before the latest attempt.
+    /// Whether the message may have been sent before the latest attempt.
     fileprivate var isRepeat = false
     /// When the delivery times out; nil unless it is in flight.
     fileprivate(set) var deadline: MonotonicTime?

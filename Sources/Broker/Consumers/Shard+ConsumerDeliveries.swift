@@ -2,9 +2,10 @@ import Model
 
 // How messages leave a consumer's window.
 //
-// An exactly-once delivery follows MQTT 5.0 §4.3.3, with two replicated writes. The number is stored before the message
-// is sent, so every repeat has the same number. The client's confirmation is stored before the client may forget that
-// number, so no repeat comes after that.
+// An exactly-once delivery follows MQTT 5.0 §4.3.3 and needs two replicated writes. First, the node stores the
+// delivery's number before it sends the message. So every repeat has the same number. Second, the node stores the
+// client's confirmation before it lets the client forget the number. So no repeat arrives once the client has forgotten
+// it.
 
 extension Shard {
     /// The minimum time between two searches for overdue deliveries.
@@ -78,8 +79,9 @@ extension Shard {
             && (delivery.wasSent || delivery.subscriptions.contains { consumer.subscriptions[$0.id] != nil })
     }
 
-    /// Gives up a delivery. If the client may remember its number, the number is released instead of freed. Otherwise
-    /// the client would mistake a later message with this number for a repeat.
+    /// Gives up a delivery. If the client may remember the delivery's number, the node tells it to forget the number
+    /// (`released`) before reusing it. Otherwise the client would mistake a later message with this number for a
+    /// repeat.
     mutating func drop(_ delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) {
         let number = delivery.id.number
         if delivery.guarantee == .exactlyOnce, delivery.wasSent || delivery.item == nil {
@@ -100,7 +102,7 @@ extension Shard {
     mutating func redeliverOverdue(_ consumer: Consumer, _ turn: inout Turn) {
         for delivery in consumer.window.takeOverdue(at: turn.now.monotonic) {
             if let member = delivery.member { sharing[consumer.key]?.unassign(from: member) }
-            // A group has the same timeout, and redelivers its messages itself.
+            // Do not requeue a message from a group. The group has the same timeout, and redelivers the message itself.
             if delivery.assignment == nil {
                 consumer.window.requeue(delivery.id.number)
             } else {

@@ -43,7 +43,8 @@ extension Shard {
         for consumer in consumers.reading(name) { consumer.reader.forget(name, &topics) }
     }
 
-    /// Whether the consumer's session may read a topic, or any member of its group may consume it.
+    /// Whether the consumer's session may read a topic. For a group's dispatcher: whether any member may consume the
+    /// topic.
     func mayRead(_ topic: TopicIndex, _ consumer: Consumer) -> Bool {
         if let sessionIndex = session(of: consumer) { return readRefusal(sessionIndex, topic) == nil }
         return sharing[consumer.key]?.hasMember(where: mayShare(topic)) ?? false

@@ -83,7 +83,8 @@ extension Shard {
         turn.send(.open(consumer.key, request), toDirectoryOf: location.origin)
     }
 
-    /// Checks a will like a publish. The node that publishes it later has no session to check.
+    /// Applies the checks of a publish to a will. They must run now, because there is no session to check when the will
+    /// is published.
     private mutating func prepare(
         _ will: LastWill, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) -> StoredWill {
@@ -162,7 +163,8 @@ extension Shard {
         case .release(let id):
             guard consumer.window.contains(id) else { return }
             consumer.window.setStage(.released, of: id.number)
-            // A delivery that is still queued is announced when its turn comes.
+            // If the delivery is still queued, the client gets `released` when the delivery reaches the front of the
+            // queue.
             if consumer.window[id.number]?.deadline != nil { notify(consumer, .consumer(.released(id.number)), &turn) }
         case .admitMembers: sharing[consumer.key]?.start(&turn)
         }
@@ -214,7 +216,8 @@ extension Shard {
         }
     }
 
-    /// Updates a session's consumer after its permissions have changed. Another user cannot keep the consumer.
+    /// Updates a session's consumer after the session's permissions have changed. If the session now has a different
+    /// user, it loses the consumer.
     mutating func checkConsumer(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard let consumer = consumers[sessions[sessionIndex].connection], case .exclusive(let user, _) = consumer.key
         else { return }

@@ -24,13 +24,14 @@ package struct GroupSummary: Sendable {
         }
     }
 
-    /// How many messages the group has neither acknowledged nor abandoned, but at most as many as the topic retains.
-    /// Returns nil for a group without acknowledgements.
+    /// How many messages the group has neither acknowledged nor abandoned. The result is capped at the number of
+    /// messages in the topic. Returns nil for a group without acknowledgements.
     package func waiting(in statistics: TopicStatistics) -> UInt64? { unsettled.map { min($0, statistics.messages) } }
 }
 
 extension Shard {
-    /// Describes at most `limit` of the groups that this loop dispatches to, of one topic or of all.
+    /// Describes at most `limit` of the groups that this loop dispatches to. If `topic` is set, describes only the
+    /// groups of that topic.
     package func groupSummaries(of topic: TopicName?, limit: Int, at time: WallTime) -> [GroupSummary] {
         groups.summaries(of: topic, limit: limit, topics, at: time)
     }

@@ -54,7 +54,7 @@ package struct QueueGroups {
     /// The number of known groups with acknowledgements.
     package var knownCount: Int { records.count }
 
-    /// Describes at most `limit` of this loop's groups, of one topic or of all.
+    /// Describes at most `limit` of this loop's groups. If `topic` is set, describes only the groups of that topic.
     func summaries(of topic: TopicName?, limit: Int, _ topics: Topics, at time: WallTime) -> [GroupSummary] {
         let keys =
             if let topic {

@@ -79,12 +79,12 @@ extension Shard {
         return writer.bytes
     }
 
-    /// The size limit of a dead letter's data and headers in bytes. As JSON, text can be six times as long as in its
-    /// message, and a frame between nodes holds only 2 MiB.
+    /// The size limit of a dead letter's data and headers in bytes. Escaping text for JSON can make it six times as
+    /// long, and a frame between nodes holds only 2 MiB.
     private static let contentLimit = 1_792 << 10
 
-    /// Writes the content as in an event if that fits, and otherwise in base64. If neither fits, the dead letter only
-    /// refers to the message by its partition and offset.
+    /// Writes the content in the same format as an event. If that is too large, writes it in base64. If that is also
+    /// too large, the dead letter only refers to the message by its partition and offset.
     private static func writeContent(of message: Message, to writer: inout JSONWriter) {
         let headers = message.headersJSON
         let room = contentLimit - (headers?.count ?? 0)

@@ -1,10 +1,11 @@
 import DequeModule
 import Model
 
-/// The order in which a topic's latest messages reached one node. With it, other nodes can convert that node's
-/// bookmarks to cursors after it has failed.
+/// The order in which a topic's latest messages reached one node. If that node fails, other nodes use this order to
+/// convert its bookmarks to cursors.
 ///
-/// Consecutive messages of one partition share a step, so a topic with one publishing node needs only one.
+/// The order is a list of *steps*. Each step covers consecutive messages of one partition. So a topic with one
+/// publishing node needs only one step.
 package struct ArrivalOrder: Equatable, Sendable {
     /// The node's last offsets before the first step.
     private var start: Cursor
@@ -18,7 +19,8 @@ package struct ArrivalOrder: Equatable, Sendable {
     private struct Step: Equatable {
         let partition: Partition
         var last: UInt64
-        /// Whether it is unknown in which order these messages and those of the adjacent such steps arrived.
+        /// Whether the order of arrival is unknown. The messages of adjacent unordered steps may have been interleaved
+        /// in any way.
         let isUnordered: Bool
     }
 
@@ -57,7 +59,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         }
     }
 
-    /// The messages that certainly have at most this number; nil if the number is older than all steps.
+    /// Converts a message number to a cursor; nil if the number is older than all steps. The cursor covers only
+    /// messages that are known to have this number or a lower one.
     ///
     /// The result is exact if its ``Cursor/messageCount`` equals the number.
     package func cursor(through number: UInt64) -> Cursor? {

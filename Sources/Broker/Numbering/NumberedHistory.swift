@@ -2,8 +2,8 @@ import Model
 
 /// A request for messages with their numbers. See ``Bookmark``.
 ///
-/// From then on, the messages that the topic's subscribers receive on this event loop also have a number. Only streams
-/// on disk are numbered.
+/// After this request, the event loop also numbers the messages that it delivers to the topic's subscribers. Only
+/// streams on disk are numbered.
 package struct NumberedHistory: Sendable {
     package var topic: TopicName
     package var start: Start

@@ -6,7 +6,7 @@ package enum NumberingMessage: Sendable {
     case order(TopicName, issuer: Partition, loop: Int, ArrivalOrder)
     /// Asks for the cursor of a bookmark.
     case locate(RequestID, TopicName, Bookmark)
-    /// Answers with the messages that the bookmark certainly covers; nil if the node cannot tell.
+    /// Answers `locate` with a cursor that is certainly not ahead of the bookmark; nil if the node knows none.
     case located(RequestID, Cursor?)
 
     func encode(into writer: inout ByteWriter) {

@@ -57,8 +57,8 @@ struct OrderReports {
 
 /// The arrival orders that other nodes have reported. The first event loop of each node keeps them.
 ///
-/// There are two tables. When the newer one is full or old, it replaces the older one. This drops the orders that were
-/// not reported in the meantime.
+/// The orders are kept in two tables, and reports go into the newer one. When that table is full or too old, it
+/// replaces the older table. So an order that is no longer reported is eventually dropped.
 struct PeerOrders {
     /// The orders of each topic and node, by event loop.
     private var newer: [Key: [Int: ArrivalOrder]] = [:]
@@ -89,7 +89,7 @@ struct PeerOrders {
         newer[key, default: [:]][loop] = order
     }
 
-    /// The messages that a bookmark certainly covers; nil if that is unknown.
+    /// Returns a cursor that is certainly not ahead of the bookmark; nil if none is known.
     func cursor(of bookmark: Bookmark, in topic: TopicName) -> Cursor? {
         let key = Key(topic: topic, issuer: bookmark.issuer)
         let orders = [newer[key], older[key]].flatMap { ($0 ?? [:]).values }

@@ -91,7 +91,8 @@ extension Shard {
         }
     }
 
-    /// Converts a bookmark. This node's own are converted by its log, all others by the orders that peers reported.
+    /// Converts a bookmark to a cursor. If this node issued the bookmark, it asks its log. Otherwise it uses the
+    /// arrival orders that its peers have reported.
     private mutating func locate(_ bookmark: Bookmark, in name: TopicName, for id: RequestID, _ turn: inout Turn) {
         let issuer = bookmark.issuer.origin
         guard issuer.node == location.origin.node else {

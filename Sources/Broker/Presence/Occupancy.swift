@@ -1,7 +1,7 @@
 import Model
 
-/// Tracks how many counted subscriptions each topic has in the cluster, and notifies the connections of one event loop
-/// that observe these counts or a topic's users. See ``OccupancyOptions``.
+/// Tracks how many counted subscriptions each topic has in the cluster. Also notifies this event loop's connections if
+/// they observe a topic's count or its users. See ``OccupancyOptions``.
 ///
 /// A loop announces one presence entry for each topic, however many of its connections subscribe.
 package struct Occupancy {

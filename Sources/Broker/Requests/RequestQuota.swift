@@ -1,7 +1,7 @@
 /// Limits the number and size of one event loop's pending requests.
 ///
-/// One user can reach the limits alone. So there is a reserve of the same size, for users who hold at most a twentieth
-/// of each limit.
+/// A single user can use up a limit, which would block all other users. So each limit has a reserve that is as large as
+/// the limit itself. Only users who hold at most a twentieth of each limit can use the reserve.
 struct RequestQuota {
     private struct Usage {
         var count = 0

@@ -5,7 +5,8 @@ import Model
 /// It is a row of the table `$retained`, keyed by the topic's name. So it outlives the topic's retention, and all nodes
 /// agree on it. A row's value must be JSON, so the content is in the row's first header. The message's headers follow.
 package struct RetainedMessage: Sendable {
-    /// A message with this header replaces the retained message of its topic. With an empty payload, it deletes it.
+    /// A message with this header replaces the retained message of its topic. If its payload is empty, the retained
+    /// message is deleted instead.
     package static let marker = MessageHeader(name: ":retain", value: [])
     private static let contentHeader = ":retained"
 

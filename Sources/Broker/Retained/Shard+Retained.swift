@@ -1,11 +1,11 @@
 import Model
 
 extension Shard {
-    /// Stores a message as its topic's retained message, if it has the marker. Returns the reason if that fails.
-    /// Tables have no retained message, because their rows have separate permissions.
+    /// Stores a message as its topic's retained message, if it has ``RetainedMessage/marker``. Returns the reason if
+    /// that fails. Tables have no retained message, because their rows have separate permissions.
     ///
-    /// Call it before the message is sequenced. The message's acknowledgement then covers the row, and a subscriber
-    /// that comes too late for the message finds the row.
+    /// Call this before the message is sequenced. Then the message's acknowledgement also covers its row in
+    /// `$retained`. And a client that subscribes too late for the live message always finds the row.
     mutating func retain(_ draft: Draft) -> Refusal? {
         guard draft.isRetained, let generation = topics[draft.topic]?.definition.generation else { return nil }
         return ledger.retain(draft, generation: generation)
@@ -82,8 +82,8 @@ extension Shard {
         startReads(sessionIndex, &turn)
     }
 
-    /// Whether a message may still be sent. If it was replaced during the lookup, the subscriber gets its successor
-    /// live, and the old message must not arrive after that.
+    /// Whether a retained message may still be sent. If it was replaced during the lookup, the subscriber gets the new
+    /// message from the live stream. The old message must not arrive after the new one.
     private func isCurrent(_ retained: RetainedMessage, at now: WallTime, _ sessionIndex: SessionIndex) -> Bool {
         guard let topic = topics.index(of: retained.message.topic) else { return false }
         return topics[topic].retainedSequence <= retained.row.sequence && mayReceive(retained, at: now, sessionIndex)

@@ -9,7 +9,8 @@ package struct NodeCensus: Sendable {
     fileprivate var knownUsers = KnownUsers()
     fileprivate var answeredLoops = 0
 
-    /// The number of users. Above ``UserList/limit`` per event loop, a user counts once for each loop.
+    /// The number of users. If an event loop has more than ``UserList/limit`` users, a user can be counted once for
+    /// each loop that serves the user.
     package var users: Int { knownUsers.users(of: origin.node, upTo: 0).count }
 }
 

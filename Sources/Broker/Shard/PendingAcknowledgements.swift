@@ -24,7 +24,7 @@ package struct PendingAcknowledgements {
         case reply(Reply)
         /// An announcement to confirm once the record is durable. A subscription is waiting for the confirmation.
         case announcement(InterestID)
-        /// The record of a consumer, which waits for the result.
+        /// A write of a consumer's record. The consumer waits for the result.
         case consumerRecord(ConsumerAddress)
     }
 

@@ -40,7 +40,7 @@ package struct Shard {
     var memberships: GroupMemberships
     var consumers = Consumers()
     var sharing = ConsumerGroups()
-    /// nil on all event loops but one.
+    /// The node's consumer directory; nil except on the first event loop.
     var directory: ConsumerDirectory?
     private(set) var peers = Peers()
     /// The traces that operators have started.

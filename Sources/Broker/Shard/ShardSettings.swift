@@ -143,7 +143,8 @@ package struct ShardSettings: Sendable {
     /// The maximum number of stored consumers in the cluster; default 200,000. A user who is not an admin can have half
     /// of them.
     package var consumers = 200_000
-    /// The maximum total size of their records, in bytes; default 256 MiB. Every node keeps them in memory.
+    /// The maximum total size of the stored consumers' records, in bytes; default 256 MiB. Every node keeps the records
+    /// in memory.
     package var consumerBytes = 256 << 20
     /// The permission mask of a new topic if its creator specifies none. By default, every user can read and publish,
     /// and the owner can do everything.

@@ -38,7 +38,8 @@ extension Shard {
             access.refusal(of: .create, on: name, nil, for: principal) == nil,
             access.refusal(of: action, on: name, nil, for: principal) == nil
         else { throw access.refusalOfMissing(name, action, for: principal) }
-        // With delegated rights, a client can invent any number of names. Keep half of the room for everybody else.
+        // A client with delegated rights can invent any number of topic names. Reserve half of the topic limit for
+        // other clients.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         guard topics.count < settings.topicsOnFirstUse / (isDelegated ? 2 : 1) else {
             throw .unavailable(

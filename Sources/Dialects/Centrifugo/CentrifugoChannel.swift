@@ -6,7 +6,8 @@ struct CentrifugoChannel {
     let name: String
     let topic: TopicName
     let namespace: CentrifugoNamespace
-    /// Who may read the channel without a subscription token; nil if its name sets no limit.
+    /// The users that a user-limited channel lists in its name; nil for other channels. Only these users may read the
+    /// channel without a subscription token.
     private let users: [Substring]?
     /// Whether the topic belongs to a Pusher app.
     private let isReserved: Bool

@@ -80,7 +80,7 @@ struct CentrifugoPosition {
     var offset: UInt64
     let epoch: String
 
-    /// Where to continue reading; nil if the epoch is not one of Roost's. An empty epoch stands for this node's.
+    /// Where to continue reading; nil if no Roost node issued the epoch. An empty epoch means the epoch of this node.
     var start: NumberedHistory.Start? {
         if epoch.isEmpty { return .local(.number(offset)) }
         guard epoch.utf8.count <= Partition.textLimit, let issuer = Partition(epoch) else { return nil }

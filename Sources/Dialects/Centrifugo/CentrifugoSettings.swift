@@ -25,13 +25,13 @@ package struct CentrifugoSettings: Sendable {
     package var pongTimeout = Duration.seconds(8)
     /// How long a connection outlasts its token. Clients only start to refresh a token when it expires.
     package var connectionGrace = Duration.seconds(25)
-    /// How long a subscription outlasts its token, at least.
+    /// The minimum time for which a subscription continues after its token has expired.
     package var subscriptionGrace = Duration.seconds(25)
     /// When a publish to a channel with history is answered.
     package var acknowledgement = Acknowledgement.replicated
 
-    /// The user that publishes for the server API and owns the topics of channels. Because its name starts with `$`,
-    /// the broker detects its duplicates by the message id alone, as `idempotency_key` requires.
+    /// The user that publishes for the server API and owns the topics of channels. The name starts with `$`, so the
+    /// broker recognizes this user's repeated messages by their message id alone. `idempotency_key` requires this.
     package static let serverUser = "$centrifugo"
 
     package init() {}
@@ -42,7 +42,7 @@ package struct CentrifugoSettings: Sendable {
 /// The options of the channels in one namespace.
 package struct CentrifugoNamespace: Sendable {
     package var options: Set<Option> = []
-    /// How much history is kept; nil for none. Unlimited stands for the node's default.
+    /// How much history is kept; nil for none. An unlimited retention means that the node's default applies.
     package var history: Retention?
     /// Whether recovery delivers only the newest publication (`force_recovery_mode: cache`).
     package var recoversNewestOnly = false

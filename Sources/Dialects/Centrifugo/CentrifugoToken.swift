@@ -35,7 +35,8 @@ struct CentrifugoToken {
     }
 }
 
-/// The terms on which the application allows a subscription or a connection, in a token or through the server API.
+/// The settings that the application attaches to a subscription or a connection when it allows one. They come from a
+/// token or from the server API.
 struct CentrifugoGrant {
     /// Shown to other clients.
     var info: CentrifugoData?
@@ -60,7 +61,7 @@ extension CentrifugoGrant {
 }
 
 extension [CentrifugoField] {
-    /// The fields `expires` and `ttl`, whose numbers start at `first`.
+    /// The fields `expires` and `ttl`. Their Protobuf field numbers start at `first`.
     static func expiry(_ expiry: WallTime?, at now: WallTime, first: UInt64) -> [CentrifugoField] {
         guard let expiry else { return [] }
         let seconds = UInt32(clamping: ((expiry - now) + .milliseconds(999)).components.seconds)

@@ -23,7 +23,7 @@ package final class MQTTConversation: Dialect {
     private var keepAlive: MQTTKeepAlive?
     private var connectionName = ""
     private var isReading = true
-    /// Whether the timer runs for the pause between two turns, instead of for the keep-alive.
+    /// Whether the timer currently measures the pause between two turns. Otherwise it measures the keep-alive.
     private var isYielding = false
 
     private enum Stage {
@@ -42,7 +42,8 @@ package final class MQTTConversation: Dialect {
 
     package var encoding: EventEncoding { .mqtt(encoder.version) }
 
-    /// No text message is allowed. The decoder makes sure that CONNECT comes first.
+    /// The gate can stay open: the conversation refuses all text messages, and the decoder makes sure that CONNECT
+    /// comes first.
     package var authenticationGate: AuthenticationGate? { .open }
 
     package func steps(for text: [UInt8]) -> [DialectStep] {
@@ -197,7 +198,7 @@ package final class MQTTConversation: Dialect {
         guard turn.send(encoder.acceptance(isSessionPresent: consumer.isResumed, handshake.grantedProperties(context)))
         else { throw .silent("the client's Maximum Packet Size is too small for CONNACK") }
         stage = .connected
-        // Some clients ignore Server Keep Alive, so the node enforces only what the client itself has promised.
+        // Some clients ignore Server Keep Alive, so the node enforces only the keep-alive from the client's CONNECT.
         keepAlive = MQTTKeepAlive(seconds: handshake.connect.keepAlive)
         if let keepAlive { turn.perform(.wake(after: keepAlive.tick)) }
     }

@@ -1,11 +1,12 @@
 import Model
 
-/// The QoS 2 messages that a client has sent and not released yet (§4.3.3).
+/// The QoS 2 messages that a client has sent and not released yet (§4.3.3). Each of them is an *exchange*.
 ///
-/// A lasting session replicates this state before it publishes a message. If the client sends the message again, to any
-/// node, it gets the same message id, and the core discards the repeat.
+/// A session that outlives its connection replicates this state before it publishes a message. If the client sends the
+/// message again, to any node, the message gets the same id. The core then discards it as a repeat.
 struct MQTTExchanges {
-    /// The maximum number of exchanges of a lasting session. Their encoding then fits into a consumer's state.
+    /// The maximum number of exchanges in a session that outlives its connection. The limit makes sure that the encoded
+    /// exchanges fit into the consumer's state.
     static let storedLimit = 4_096
     private static let formatVersion: UInt8 = 1
 

@@ -130,7 +130,8 @@ struct MQTTKeepAlive {
     mutating func reset() { silentTicks = 0 }
 
     mutating func advance(_ turn: inout MQTTTurn) throws(MQTTFailure) {
-        // The first tick may follow a packet at once, so six quarters have passed only at the seventh.
+        // The first tick may come right after a packet. So it takes seven ticks to be sure that six quarters of the
+        // keep-alive have passed.
         silentTicks += 1
         guard silentTicks <= 6 else {
             throw MQTTFailure(.keepAliveTimeout, "no packet within 1.5 times the keep-alive interval")

@@ -74,7 +74,7 @@ extension MQTTPacket.Publish {
 }
 
 extension EventEncoding {
-    /// PUBLISH at QoS 0, as all plain subscriptions of one version receive it.
+    /// Encodes PUBLISH at QoS 0. All plain subscriptions with the same MQTT version receive the same bytes.
     static func mqtt(_ version: MQTTVersion) -> EventEncoding {
         EventEncoding(id: version == .v5 ? 41 : 40, isBinary: true) { item in
             let packet = item.record.message.flatMap { MQTTPacket.Publish($0, version, at: item.record.time.wall) }
@@ -105,7 +105,7 @@ extension MQTTReason {
     init(_ refusal: Refusal) {
         switch refusal {
         case .authenticationFailed, .authenticationExpired: self = .badCredentials
-        // A topic is unknown only to a client that may not create it.
+        // A client gets `topicUnknown` only if it may not create the topic, so this is a permission error too.
         case .authenticationRequired, .permissionDenied, .originForbidden, .topicUnknown: self = .notAuthorized
         case .rateLimited, .connectRateLimit, .connectionLimit: self = .serverBusy
         case .notReplicated, .draining, .unavailable, .internal: self = .serverUnavailable

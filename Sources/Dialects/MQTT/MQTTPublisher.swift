@@ -4,8 +4,9 @@ import Model
 
 /// Publishes a client's messages, and acknowledges them in their order of arrival (§4.6).
 struct MQTTPublisher {
-    /// The Receive Maximum that the node announces. Many clients ignore it, so the node pauses a client that has this
-    /// many unanswered packets. Only too many unreleased QoS 2 messages end the connection.
+    /// The Receive Maximum that the node announces. Many clients ignore it, so the node only pauses a client that has
+    /// this many unanswered packets. The node ends the connection only if the client has too many unreleased QoS 2
+    /// messages.
     static let receiveMaximum = 1_024
     /// The Topic Alias Maximum that the node announces.
     static let aliasMaximum: UInt32 = 10

@@ -3,8 +3,9 @@ import Model
 
 /// Carries out SUBSCRIBE and UNSUBSCRIBE, one packet at a time.
 ///
-/// Plain QoS 0 subscriptions use the core's fan-out, which encodes a message once for all of them. Once a client asks
-/// for more, its new subscriptions belong to its consumer, which prepares each delivery separately.
+/// Plain QoS 0 subscriptions use the core's fan-out, which encodes a message once for all of them. A client may also
+/// ask for a higher QoS, options or a group. From then on, all its new subscriptions go through its consumer, which
+/// prepares each delivery separately.
 struct MQTTSubscriptions {
     /// A subscription that has just been granted.
     struct Granted {
@@ -34,7 +35,8 @@ struct MQTTSubscriptions {
 
     init(allowsFanOut: Bool) { usesFanOut = allowsFanOut }
 
-    /// Whether a packet is unanswered. Later packets wait, so that a client receives what it publishes next.
+    /// Whether a SUBSCRIBE or UNSUBSCRIBE is unanswered. Later packets wait, so that a client that subscribes and then
+    /// publishes receives its own message.
     var isChanging: Bool { change != nil }
 
     /// Whether the client has a fan-out subscription to exactly this name.
@@ -121,8 +123,8 @@ struct MQTTSubscriptions {
         _ = finishIfAnswered(&turn)
     }
 
-    /// Ends the fan-out subscription that a subscription of the consumer replaces. The new one is live already, so no
-    /// message is lost [MQTT-3.8.4-4].
+    /// Ends a fan-out subscription after the consumer has subscribed to the same filter. The consumer's subscription is
+    /// already live, so no message is lost [MQTT-3.8.4-4].
     private mutating func replaceFannedOut(at position: Int, isNewToConsumer: Bool, _ turn: inout MQTTTurn) {
         guard let id = change?.granted[position]?.id else { return }
         let isReplaced = id.group == nil && fannedOut.remove(id.filter) != nil

@@ -35,8 +35,8 @@ package final class PusherApp: Sendable {
             namespace = PusherNamespace(app: id)
         }
 
-        /// The app of a node without authentication. Its id is a number, because Pusher's Python library
-        /// accepts no other.
+        /// The app of a node without authentication. Its id is a number, because Pusher's Python library accepts only
+        /// numeric ids.
         package static var development: Settings {
             var settings = Settings(id: "1", key: "app-key", secret: Array("app-secret".utf8))
             settings.namespace.publicPrefix = ""

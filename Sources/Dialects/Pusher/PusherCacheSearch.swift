@@ -1,7 +1,7 @@
 import Broker
 import Model
 
-/// Searches a cache channel's history backwards for the newest event that no client has sent.
+/// Searches a cache channel's history backwards for the newest event that is not a client event.
 package struct PusherCacheSearch: Sendable {
     /// How long an event stays in the cache.
     static let lifetime: Duration = .seconds(30 * 60)
@@ -10,7 +10,8 @@ package struct PusherCacheSearch: Sendable {
     /// Messages after this cursor are skipped; nil to skip none.
     private let end: Cursor?
     private var before: Stamp?
-    /// The sizes of the remaining pages. An event behind more client events than this counts as a cache miss.
+    /// The sizes of the pages that are still to be read. If all pages contain only client events, the result is a cache
+    /// miss.
     private var pages: ArraySlice<Int> = [4, 250, 250, 250, 250]
     /// The cached event; nil if none was found.
     package private(set) var found: Record?

@@ -117,7 +117,8 @@ package struct PusherNamespace: Equatable, Sendable {
 }
 
 extension String {
-    /// Removes a prefix by its length in bytes, because a combining mark after it would join its last character.
+    /// Removes a prefix by counting bytes, not characters. A combining mark after the prefix would count as part of the
+    /// prefix's last character.
     fileprivate func droppingBytes(of prefix: String) -> String {
         String(decoding: utf8.dropFirst(prefix.utf8.count), as: UTF8.self)
     }

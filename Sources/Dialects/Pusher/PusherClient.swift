@@ -12,7 +12,8 @@ struct PusherClient {
     private var pendingSignIn: PusherCredentials.SignIn?
     /// Collects the watched users who are online at sign-in; nil at all other times.
     private var onlineAtSignIn: [String]?
-    /// The webhook events of client events that are not answered yet, in order. The core answers in the same turn.
+    /// One webhook event for each client event that the core has not answered yet, in order. The core answers in the
+    /// same turn.
     private var unanswered: ArraySlice<PusherWebhookEvent> = []
     /// When the current second of the rate limit began, and how many client events it has had.
     private var rate = (start: WallTime(milliseconds: 0), count: 0)
@@ -115,7 +116,8 @@ struct PusherClient {
         case (.clientEvent, _):
             if let event = unanswered.popFirst() { report(event) }
             return []
-        // The protocol has no error for these requests, and the client would not know its own state.
+        // The protocol cannot report that these requests failed. Close the connection, because the client would
+        // otherwise not know its own state.
         case (_, .refused(let refusal)): return PusherConversation.close(.overCapacity, refusal.sentence)
         case (.signIn, _): return confirmSignIn()
         case (.watch, _):

@@ -15,7 +15,8 @@ struct PusherSubscription {
     let channel: PusherChannel
     /// nil unless the channel is a presence channel.
     let identity: MemberIdentity?
-    /// Distinguishes replies from those to an earlier subscription to the same channel.
+    /// Identifies this subscription in replies, so that they are not confused with replies to an earlier subscription
+    /// to the same channel.
     let number: UInt32
     private let app: PusherApp
     /// Whether the connection is subscribed already and only needs another confirmation.
@@ -126,7 +127,8 @@ struct PusherSubscription {
         return .confirmed([success, cached ?? PusherFrames.cacheMiss(channel.name)], isCacheMiss: cached == nil)
     }
 
-    /// Returns the frames for a user who has joined or left. Before the confirmation, updates its list instead.
+    /// Returns the frames for a user who has joined or left. If the subscription is not confirmed yet, updates the
+    /// member list for the confirmation instead.
     mutating func frames(for event: PresenceEvent) -> [[UInt8]] {
         var frames: [[UInt8]] = []
         if let user = event.departedUser, isOther(user) {

@@ -2,8 +2,9 @@ import Model
 
 /// One attempt to collect a consumer's newest record from all reachable nodes.
 ///
-/// A node does this before it opens a consumer, and before it cleans up after a node that has failed. Every
-/// acknowledged write is on a majority, so the answers of a majority contain it.
+/// A node makes a claim before it opens a consumer, and before it cleans up after a failed node. Every acknowledged
+/// write is stored on a majority of the nodes. So once a majority has answered, at least one of those nodes has the
+/// write.
 struct ConsumerClaim {
     /// How often a claim asks the nodes that it could not ask before.
     static let retry: Duration = .milliseconds(250)
@@ -12,7 +13,7 @@ struct ConsumerClaim {
     /// How long a claim waits for a majority. It then fails.
     private static let timeout: Duration = .seconds(5)
 
-    /// nil if the node only cleans up.
+    /// The request to open the consumer; nil if the claim is for a cleanup.
     let request: DirectoryMessage.OpenRequest?
     let inquiry: ConsumerMessage.Inquiry
     private let begin: MonotonicTime

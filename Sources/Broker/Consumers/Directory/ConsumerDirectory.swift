@@ -3,16 +3,18 @@ import Model
 /// Decides who holds each consumer, stores the consumers' records, and publishes their wills. One event loop of each
 /// node runs the directory.
 ///
-/// To open a consumer, the directory asks all reachable nodes for it (``ConsumerClaim``). A node that holds the consumer
-/// evicts its holder first, and answers with the holder's final record.
+/// To open a consumer, the directory asks all reachable nodes for its record (``ConsumerClaim``). If the consumer is
+/// open on one of these nodes, that node first takes it away from its current holder. The node then answers with the
+/// holder's final record.
 struct ConsumerDirectory {
     /// The event loop that runs the directory.
     static let loop = 0
     /// The minimum time for which the record of an ended consumer is kept.
     private static let endedGrace: Duration = .seconds(30)
-    /// A new holder raises the term by at least this much. A cleanup raises it by 1, so the holder wins if they race.
+    /// A new holder raises the record's term by at least this much, and a cleanup raises it by only 1. So if both write
+    /// at the same time, the holder's record wins.
     private static let termStep: UInt64 = 256
-    /// How many inquiries can wait for one consumer. Further inquiries are answered as taken.
+    /// How many inquiries can wait for one consumer. Further inquiries get an answer with `isTaken` set.
     private static let inquiryLimit = 64
 
     private let settings: ShardSettings
@@ -56,7 +58,7 @@ struct ConsumerDirectory {
                 reviews.append(key, &turn)
                 continue
             }
-            // Another node has opened or closed the consumer while it could not reach this node.
+            // A node that could not reach this node has opened or closed the consumer.
             if isSuperseded(holder) { turn.send(.evicted(holder.address.id), to: holder.address) }
         }
     }
@@ -159,7 +161,7 @@ struct ConsumerDirectory {
 
     /// Handles the inquiry of another node.
     mutating func inquired(_ key: ConsumerKey, _ inquiry: ConsumerMessage.Inquiry, _ turn: inout Turn) {
-        // A node that has just started may not know that the consumer's node is alive.
+        // If the asking node has just started, it may not know that the consumer's node is alive.
         let isCaredFor = holders[key] != nil || table[key].map { peers.runs.contains($0.version.writer) } == true
         if claims[key]?.beats(inquiry) == true || (inquiry.opensAt == nil && isCaredFor)
             || inquiries[key, default: []].count >= Self.inquiryLimit
@@ -230,7 +232,7 @@ struct ConsumerDirectory {
         if !request.resumes { previous?.expiry = .zero }
         if previous != nil { try applyDeadlines(to: &previous!, at: now) }
         if previous?.status == .ended { previous = nil }
-        // The clock keeps terms increasing after the last record of a name has been cleared.
+        // Base the term on the clock, so that it still increases after all records of this name have been cleared.
         let term = max(UInt64(clamping: now.milliseconds) &* Self.termStep, (newest?.version.term ?? 0) + Self.termStep)
         var record = ConsumerRecord(
             key: key, account: request.account, version: .init(term: term, writer: ledger.origin),
@@ -301,7 +303,7 @@ struct ConsumerDirectory {
         retryClaim(key, &turn)
     }
 
-    /// When the record of a consumer without a holder must change next; nil for never.
+    /// The next deadline of a consumer that has no holder; nil if its record never has to change.
     private func nextDeadline(of record: ConsumerRecord, at now: WallTime) -> WallTime? {
         guard record.status != .ended else { return nil }
         if record.key.isGroup { return isInUse(record.key) ? nil : now }

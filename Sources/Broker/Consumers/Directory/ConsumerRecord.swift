@@ -19,8 +19,8 @@ package enum ConsumerKey: Hashable, Sendable {
 
 /// The stored form of a consumer. The record with the highest version is the current one.
 package struct ConsumerRecord: Sendable {
-    /// Orders the records of a consumer. Each holder has a higher term than all before it, so a late write of an
-    /// earlier holder has no effect.
+    /// Orders the records of a consumer. The *term* is a number that increases with each new holder, so a late write by
+    /// an earlier holder has no effect.
     struct Version: Comparable {
         var term: UInt64
         var writer: Origin
@@ -32,7 +32,7 @@ package struct ConsumerRecord: Sendable {
     }
 
     enum Status: UInt8 {
-        /// A connection on the writer's node holds the consumer.
+        /// A connection holds the consumer, on the node that wrote this record.
         case held
         case released
         /// The consumer has expired or was discarded. The record only hides older ones.
@@ -40,7 +40,7 @@ package struct ConsumerRecord: Sendable {
     }
 
     let key: ConsumerKey
-    /// The user towards whose limits the consumer counts.
+    /// The consumer counts towards the limits of this user.
     let account: String
     var version: Version
     /// The term in which the consumer was created.

@@ -78,10 +78,10 @@ struct ConsumerTable {
         write(record, to: ownRow(of: record.key) ?? unusedRow())
     }
 
-    /// When this node's row of a consumer can be cleared; nil if it has none or the row is still needed.
+    /// When this node can clear its row for a consumer; nil if there is no such row, or if the row is still needed.
     ///
-    /// The record of an ended consumer stays until no other row has an older record, and at least for `grace`, because
-    /// such a row may still be on its way.
+    /// The record of an ended consumer hides older records, so it stays while another row has one. It also stays for at
+    /// least `grace`, because an older record may still arrive from a peer.
     func clearingTime(of key: ConsumerKey, grace: Duration) -> WallTime? {
         guard let row = ownRow(of: key), let rows = records[key], let own = rows[row] else { return nil }
         if rows.values.contains(where: { $0.version > own.version }) { return WallTime(milliseconds: 0) }
@@ -119,8 +119,8 @@ struct ConsumerTable {
 
     /// Applies the newest version of a row, which another node or an earlier run of this node has written.
     mutating func merge(row: String, value: [UInt8]) {
-        // After a crash, a peer can return a version of this node's row that never reached this node's disk. It must
-        // not replace what this run has written since.
+        // After a crash, a peer can send back a version of this node's row that never reached this node's disk. That
+        // version must not replace what this node has written since its restart.
         if let own = keysOfRows[row].flatMap({ records[$0]?[row] }), own.version.writer == ledger.origin {
             _ = write(own, to: row)
         } else {

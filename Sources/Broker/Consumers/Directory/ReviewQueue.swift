@@ -5,7 +5,7 @@ import Model
 struct ReviewQueue {
     private static let reviewsPerTurn = 128
     private static let pause: Duration = .milliseconds(5)
-    /// The number of running claims at which further takeovers wait for a second.
+    /// While this many claims are running, each further takeover is postponed by a second.
     private static let claimLimit = 4_096
 
     private var due = ArrivalList<ConsumerKey>()

@@ -101,7 +101,7 @@ struct ConsumerGroup {
 
     mutating func dispatcherOpened(_ id: ConsumerID) { dispatcher = id }
 
-    /// Tells the members that the group misses no message from now on.
+    /// Tells the members that the group has started. From now on, the group misses no message.
     mutating func start(_ turn: inout Turn) {
         isStarted = true
         for member in members.values { turn.send(.admitted(member.address.id, group: key), to: member.address) }

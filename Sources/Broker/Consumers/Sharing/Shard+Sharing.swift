@@ -53,7 +53,8 @@ extension Shard {
         sharing.announce(key, user: member.principal.user, state: state, &turn)
     }
 
-    /// Queues a message that a group has assigned to a member on this loop, or returns it.
+    /// Queues a message that a group has assigned to a member on this loop. If the member cannot take the message,
+    /// sends it back to the group.
     mutating func accept(
         _ record: Record, _ assignment: ConsumerMessage.Assignment, from group: ConsumerKey, for id: ConsumerID,
         isRedelivery: Bool, _ turn: inout Turn
@@ -61,7 +62,8 @@ extension Shard {
         guard let message = record.message, let topic = find(message.topic, &turn), let consumer = consumers[id],
             let sessionIndex = session(of: consumer), let subscription = consumer.subscriptions[group],
             consumer.window.acceptsEnqueued, consumeRefusal(sessionIndex, topic) == nil,
-            // A member that has stopped acknowledging would collect a copy at each of the group's timeouts.
+            // Without this limit, a member that has stopped acknowledging would get another copy of a message after
+            // every timeout.
             consumer.window.assignedCount < share(of: consumer) * consumer.subscriptions.memberships.count
         else { return turn.send(.returned(assignment, isCompleted: false), to: assignment.dispatcher) }
         let guarantee = consumer.guarantee(of: message, for: [subscription])
@@ -79,7 +81,8 @@ extension Shard {
         directory?.setHasMembers(sharing[key]?.count ?? 0 > 0, group: key, &turn)
         placeDispatcher(of: key, &turn)
         guard let dispatcher = sharing[key]?.dispatcher.flatMap({ consumers[$0] }) else { return }
-        // Either a member has left messages behind, or there may be a member for those that nobody could take.
+        // If the member has left, requeue its messages. Otherwise, requeue the messages that no member could take,
+        // because this member may be able to take them.
         let holder = event.what == .left ? event.key.connection : nil
         for delivery in dispatcher.window.inFlight(where: { $0.member == holder }) {
             dispatcher.window.requeue(delivery.id.number)
@@ -160,6 +163,7 @@ extension Shard {
 }
 
 extension TopicState {
-    /// Whether a group can share the topic. Rows, and messages that only some readers see, are not for groups.
+    /// Whether a group can share the topic. Groups cannot share tables, or topics in which some messages are visible
+    /// only to certain readers.
     fileprivate var isShareable: Bool { definition.kind == .stream && !isRestricted }
 }

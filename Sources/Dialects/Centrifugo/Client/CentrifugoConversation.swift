@@ -46,10 +46,10 @@ package final class CentrifugoConversation: Dialect {
     /// Allows Centrifugo's full frame size, because centrifuge-js puts all subscriptions into its first frame.
     package var authenticationGate: AuthenticationGate? { AuthenticationGate(key: "", allowed: [], byteLimit: 65_536) }
 
-    /// The session stays unauthenticated until `connect`, so the limits for strangers apply until then.
+    /// The session stays unauthenticated until `connect`. Until then, the limits for unauthenticated clients apply.
     package func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal> {
         identity.upgraded(verdict)
-        // A node without keys ignores tokens, so there the origin must decide.
+        // A node without keys ignores tokens, so it must refuse pages from a forbidden origin here.
         if case .failure(.originForbidden) = verdict, identity.settings.usesRoles { return verdict }
         return .failure(.authenticationRequired)
     }
@@ -108,7 +108,7 @@ package final class CentrifugoConversation: Dialect {
         outbox.charge(unlessRequestedFrom: first)
     }
 
-    /// Whether no subscription to a topic is being set up.
+    /// Returns false while a subscription to the topic is being set up.
     private func isSettled(_ topic: TopicName) -> Bool { subscriptions[topic]?.stage ?? .live == .live }
 
     private func run(
@@ -211,7 +211,7 @@ package final class CentrifugoConversation: Dialect {
 
     private func refresh(token: String, id: UInt64) throws(CentrifugoError) {
         do { try identity.refresh(token: token, at: clock()) } catch {
-            // After an error reply, clients would stop for good.
+            // An expired token closes the connection, because clients never try again after an error reply.
             throw error.code == .tokenExpired ? CentrifugoError(.connectionExpired) : error
         }
         outbox.request(identity.command, for: .confirm(id: id, .field("refresh", 14, .message(sessionFields))))
@@ -233,7 +233,8 @@ package final class CentrifugoConversation: Dialect {
             finishConnecting()
             while isSettled(topic), let command = backlog.removeFirst(waitingFor: topic) { run(command) }
         case (.unsubscribe, .refused(let refusal)):
-            // The broker would keep delivering, even after the subscription's token has expired.
+            // Close the connection. Otherwise the broker would keep delivering, even after the subscription's token has
+            // expired.
             outbox.fail(CentrifugoError(.tooManyCommands, refusal.sentence))
         case (.unsubscribe(let id), _): if id > 0 { outbox.reply(.field("unsubscribe", 7, .message([])), to: id) }
         case (.confirm(let id, _), .refused(let refusal)): outbox.fail(CentrifugoError(refusal), id: id)
@@ -272,7 +273,8 @@ package final class CentrifugoConversation: Dialect {
     }
 
     private func obey(_ payload: [UInt8]) {
-        // The sender has checked the instruction. Only one from a newer version of Roost can be unreadable.
+        // The sending node has validated the instruction. Parsing can fail only if that node runs a newer version of
+        // Roost.
         guard let instruction = try? CentrifugoInstruction(payload: payload), instruction.applies(to: client) else {
             return
         }

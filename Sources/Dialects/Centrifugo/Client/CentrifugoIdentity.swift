@@ -6,7 +6,7 @@ struct CentrifugoIdentity {
     private let authority: any CentrifugoAuthority
     /// Whether the page that opened the connection may connect without a token.
     private var isOriginAllowed: Bool
-    /// Until `connect`, the result of the upgrade request; nil if it was not authenticated.
+    /// Until `connect`, this is the principal of the upgrade request, or nil if that request was not authenticated.
     private var principal: Principal?
     private(set) var info: CentrifugoData?
     private(set) var expiry: WallTime?

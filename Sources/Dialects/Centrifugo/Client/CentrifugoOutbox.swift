@@ -39,7 +39,8 @@ struct CentrifugoOutbox {
         steps.append(.request(Request(reference: reference, command: command)))
     }
 
-    /// Counts a command towards the rate limit, unless one of the steps from `first` on is a request.
+    /// Counts a command towards the rate limit by sending a ping to the broker. Does nothing if the steps from index
+    /// `first` on already contain a request, because the broker counts that request.
     mutating func charge(unlessRequestedFrom first: Int) {
         if !steps[first...].contains(where: { if case .request = $0 { true } else { false } }) { request(.ping) }
     }

@@ -153,8 +153,9 @@ struct CentrifugoSubscription {
         while !holdsPublications, let record = page.messages.popLast()?.record, let message = record.message {
             page.cursor.rewind(record.partition(of: message), before: message.offset)
         }
-        // A client from another node may already have the messages that arrived here last. Give its last publication
-        // the newest offset, so that its next recovery does not repeat them.
+        // A client that comes from another node may already have the messages that reached this node last. Give the
+        // last recovered publication the newest offset, so that the client's next recovery does not repeat those
+        // messages.
         if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }
         setup.position = Bookmark(issuer: numbered.newest.issuer, number: offset)
         setup.recovered = page.messages
@@ -173,7 +174,8 @@ struct CentrifugoSubscription {
         outbox.request(.numberedHistory(history), for: .subscription(channel.topic))
     }
 
-    /// A `SubscribeResult`, or for the server API the push `Subscribe`, whose fields have other numbers.
+    /// Returns a `SubscribeResult`. If the server API made the subscription, returns the push `Subscribe` instead,
+    /// which has different field numbers.
     func result(at now: WallTime) -> CentrifugoField.Value {
         let (position, isPush) = (isPositioned ? setup?.position : nil, cause == .serverAPI)
         var fields: [CentrifugoField] = [

@@ -8,10 +8,12 @@ struct CentrifugoSubscriptions {
     private(set) var connectingCount = 0
     private var connectBytes = 0
 
-    /// Once the reply to `connect` has this many bytes of recovered publications, the others follow as pushes.
+    /// The size limit of the recovered publications in the reply to `connect`, in bytes. Once it is reached, the
+    /// remaining publications follow as pushes.
     private static let connectByteLimit = 1 << 20
 
-    /// Why the server ends a subscription. The raw value is the code of the push; from 2500, clients subscribe again.
+    /// Why the server ends a subscription. The raw value is the code in the push. Clients subscribe again if the code
+    /// is 2500 or higher.
     enum End: UInt64 {
         case final = 2000
         case insufficientState = 2500
@@ -68,8 +70,8 @@ struct CentrifugoSubscriptions {
         remove(topic, &outbox)
         if case .command(let id) = subscription.cause { return outbox.fail(error, id: id) }
         if subscription.cause == .connect { connectingCount -= 1 }
-        // Reconnecting is the only way in which a client can retry a server-side subscription. One that the
-        // application asked for must not be missing silently.
+        // Close the connection, because a client can retry a server-side subscription only by reconnecting. A
+        // subscription that the application asked for must not fail silently.
         if error.isTemporary || subscription.grant != nil { outbox.fail(CentrifugoError(.serverError, error.detail)) }
     }
 

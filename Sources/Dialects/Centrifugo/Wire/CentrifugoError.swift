@@ -26,7 +26,7 @@ struct CentrifugoError: Error {
         case channelLimit = 3505
         case inappropriateProtocol
 
-        /// Centrifugo's standard text: in most cases the words of the name.
+        /// Centrifugo's standard text. For most codes, this is the name of the case, split into words.
         var text: String {
             switch self {
             case .protocolViolation: Code.badRequest.text

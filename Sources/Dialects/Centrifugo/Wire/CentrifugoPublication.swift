@@ -62,7 +62,8 @@ struct CentrifugoInfo {
 }
 
 extension CentrifugoInfo {
-    /// Reads the stored form. Members from other protocols can have any state, so other input means no info.
+    /// Reads the stored form. Input in any other form gives an empty info, because members from other protocols can
+    /// have any presence state.
     init(json: [UInt8]) {
         do {
             let reader = try CentrifugoReader(json: json)

@@ -133,7 +133,8 @@ extension MQTTFieldReader {
     ) throws(MQTTFailure) -> MQTTPacket.Publish? {
         let properties = try properties(version, allowing: MQTTProperty.ofWill)
         let topic = try topicName()
-        // By default, a bridge reports its state under `$SYS`, which is read-only here. Accept it without that will.
+        // By default, a bridge has a will that reports its state under `$SYS`, which is read-only here. Accept the
+        // bridge, and drop that will.
         if isBridge, topic.hasPrefix("$SYS/") {
             _ = try binary()
             return nil

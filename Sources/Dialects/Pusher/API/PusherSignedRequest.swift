@@ -3,7 +3,8 @@ import Model
 
 /// The head of a request to Pusher's HTTP API, with a valid signature.
 ///
-/// The signature covers a hash of the body. So it is checked before the node reads the body.
+/// The signature covers a hash of the body, not the body itself. So the node checks the signature before it reads the
+/// body.
 package struct PusherSignedRequest: Sendable {
     package let app: PusherApp
     private let method: String

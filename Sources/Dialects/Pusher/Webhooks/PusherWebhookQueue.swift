@@ -40,7 +40,8 @@ struct PusherWebhookQueue {
         return true
     }
 
-    /// Returns the request to send now, if any. Each attempt has the current time, because receivers reject old ones.
+    /// Returns the request to send now, if any. Each attempt gets a new timestamp, because receivers reject requests
+    /// with old timestamps.
     mutating func nextRequest(from origin: Origin, at now: Now) -> PusherWebhookRequest? {
         if batch == nil { batch = takeBatch(at: now.monotonic) }
         guard let events = batch?.events, let due = batch?.due, due <= now.monotonic else { return nil }

@@ -3,9 +3,11 @@ import Model
 
 /// Decides which webhooks a node sends, so that the cluster sends each of them once.
 ///
-/// All nodes see the same arrivals and departures. The node that has run longest is the *sender*: it sends them, and
-/// tells the others which ones are done. The others keep each event until then. If the sender stops, the next node
-/// sends what is left. Client events and cache misses are sent by the client's own node.
+/// All nodes see the same arrivals and departures. The node that has run longest is the *sender*. It sends the webhooks
+/// for these events, and tells the other nodes which events are done. The other nodes keep each event until it is done.
+/// If the sender stops, the next oldest node sends the remaining events.
+///
+/// The webhooks for client events and cache misses are sent by the client's own node.
 package struct PusherWebhooks {
     private let origin: Origin
     private let startTime: WallTime
@@ -16,8 +18,8 @@ package struct PusherWebhooks {
     private var standby = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
     /// Events that the sender reported as done before this node saw them.
     private var doneEarly = RecentValues<Void>(lifetime: PusherChannelChanges.grace)
-    /// Departures that this node sent because it lost a peer. If the cause was a network partition, this node also
-    /// sends the return, because the sender on the other side never saw these clients leave.
+    /// Departures that this node reported because it lost contact with a peer. If the cause was a network partition,
+    /// this node must also report that the clients have returned. The sender on the other side never saw them leave.
     private var presumedGone = RecentValues<Void>(lifetime: .seconds(86_400))
 
     package enum Effect {
