@@ -264,7 +264,9 @@ def test_a_stopping_node_lets_its_members_finish_their_jobs(publishing, connect_
         assert cluster[0].process.wait(LIMIT) == 0
         heir = Worker(connect_client(cluster[1]), JOBS, ack=True)
         eventually("the later job goes to another member", lambda: "later" in heir.data)
-        assert [(each["data"], each["attempt"]) for each in heir.got] == [("later", 1)]
+        assert heir.data == ["later"]
+        with pytest.raises(Gone):
+            member.event()
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from test_failover import WHOLE_LIMIT, Publisher, Subscriber, connected, rotated
 
 OLD = {"ROOST_TEST_WIRE_VERSION": "2"}
 # The newest wire version of this build.
-NEWEST = 8
+NEWEST = 9
 
 
 def await_caught_up(node):

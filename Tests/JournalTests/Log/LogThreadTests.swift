@@ -138,7 +138,7 @@ struct LogThreadTests {
             let batch = [Sequenced(sequence: message.sequence, record: message.record, isSyncDeferred: true)]
             _ = thread.enqueue(batch, bytes: 600)
             let answers = DiskMailbox<TopicStatistics>()
-            thread.statistics(of: .news, generation: 1) { answers.put($0) }
+            thread.statistics(of: [news]) { answers.put($0[0]) }
             #expect(answers.drain(until: LinkClock.now() + testTimeout).first?.messages == count)
         }
         thread.close()
@@ -286,7 +286,7 @@ struct LogThreadTests {
             clocks: { Now(monotonic: LinkClock.now(), wall: .at(2_000)) }, notify: { [notices] in notices.put($0) })
         #expect(notices.first { if case .compacted(let done) = $0 { done.dropped > 0 } else { nil } } == true)
         let statistics = DiskMailbox<TopicStatistics>()
-        thread.statistics(of: .news, generation: 1) { statistics.put($0) }
+        thread.statistics(of: [news]) { statistics.put($0[0]) }
         #expect(statistics.drain(until: LinkClock.now() + testTimeout).first?.messages == 1)
         let chunks = DiskMailbox<Result<JournalChunk, StorageError>>()
         let none = [UInt64](repeating: 0, count: Slot.count)
@@ -296,3 +296,7 @@ struct LogThreadTests {
         thread.close()
     }
 }
+
+private let news = TopicDefinition(
+    name: .news, generation: 1, kind: .stream, durability: .disk, owner: "", groups: [], created: .zero,
+    creator: .first, settings: TopicSettings())
