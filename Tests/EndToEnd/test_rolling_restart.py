@@ -9,7 +9,7 @@ import urllib.request
 import pytest
 
 from cluster import BINARY, Cluster, eventually
-from live import LIMIT, Gone, Live, live
+from live import LIMIT, Gone, Live, Refused, live
 from test_failover import WHOLE_LIMIT, Publisher, Subscriber, connected, rotated
 
 OLD = {"ROOST_TEST_WIRE_VERSION": "2"}
@@ -206,3 +206,18 @@ def test_a_stopping_node_refuses_new_clients_and_disconnects_the_others_graduall
         assert a.process.wait(LIMIT) == 0
         for client in clients:
             client.close()
+
+
+def test_a_message_that_an_old_node_cannot_read_is_refused(topic):
+    cluster = Cluster(2)
+    cluster[1].environment = {"ROOST_TEST_WIRE_VERSION": "8"}
+    with cluster, live(cluster[0]) as client:
+        client.create(topic)
+        with pytest.raises(Refused, match="upgrade all nodes"):
+            client.publish(topic, "hello", encoding="text")
+        client.replicate(topic, "replication goes on")
+        assert cluster[1].stop() == 0
+        cluster[1].environment = {}
+        cluster[1].start()
+        cluster.await_members(2)
+        client.replicate(topic, "hello", encoding="text")

@@ -25,6 +25,8 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     /// Delivers a peer message to a local event loop. `peer` is nil if the message could not be sent and is being
     /// returned to its sender.
     func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?)
+    /// Reports the oldest wire version among the living members.
+    func reportLowestWireVersion(_ version: UInt8)
     /// Another running process uses this node's id.
     func reportConflict()
     /// An operator removed this node from the cluster.
@@ -301,7 +303,10 @@ package final class ControlDriver: Sendable {
             case .greet(let hostPort): host.gossip.sendHello(to: hostPort)
             case .connect(let node, let hostPort): host.bus.connect(node, at: hostPort)
             case .disconnect(let node): host.bus.disconnect(node)
-            case .memberChanged(let member, let before): report(member, from: before)
+            case .memberChanged(let member, let before):
+                report(member, from: before)
+                let versions = core.value.plane.members.filter(\.state.isLiving).map(\.wireVersion)
+                host.reportLowestWireVersion(versions.min() ?? WireVersions.spoken.highest)
             case .isolated(let seeds):
                 core.value.logger.warning(
                     """

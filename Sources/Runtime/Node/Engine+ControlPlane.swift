@@ -29,6 +29,10 @@ extension Engine: ControlPlaneHost {
 
     package func reportPeers(_ peers: LivingPeers) { loops.reportPeers(peers) }
 
+    package func reportLowestWireVersion(_ version: UInt8) {
+        ledger.lowestWireVersion.store(version, ordering: .relaxed)
+    }
+
     package func reportConflict() {
         notify(
             .failed(

@@ -30,6 +30,8 @@ package final class SharedLedger: Sendable {
     let origin: Origin
     /// The last local sequence number before this run.
     private let restart: UInt64
+    /// The oldest wire version among the living members.
+    let lowestWireVersion = Atomic(WireVersions.spoken.highest)
 
     private struct State {
         var sequencer: Sequencer
@@ -168,6 +170,9 @@ package final class LoopLedger: Ledger, Sendable {
         origin = shared.origin
     }
 
+    private static let upgradeNeeded = Refusal.unavailable(
+        "text, bytes, headers and \"except\" need wire version \(WireVersions.contentTypes): upgrade all nodes first")
+
     package var memberCount: Int { shared.read { $0.registry.members.count } }
 
     package func deletedGeneration(of name: TopicName) -> UInt32 { shared.read { $0.registry.ended(name) } }
@@ -175,13 +180,16 @@ package final class LoopLedger: Ledger, Sendable {
     package func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
         if let trouble = shared.trouble { return drafts.map { _ in .failure(.unavailable(trouble)) } }
         let now = shared.now
+        let allowsMetadata = shared.lowestWireVersion.load(ordering: .relaxed) >= WireVersions.contentTypes
         // If no publisher is waiting for a sync, deliver the messages before waking the log thread. On a busy core, the
         // log thread would delay the deliveries.
         let isSyncDeferred = !drafts.contains { $0.isAwaited }
         if isSyncDeferred { mustWakeLog.store(true, ordering: .relaxed) }
         return shared.sequence(from: loop, defersWakeup: isSyncDeferred) { sequencer, batch in
             drafts.map { draft in
-                sequencer.publish(draft, at: now, into: &batch)
+                // Replication to an older node would stop at this message until that node is upgraded.
+                guard draft.metadata == nil || allowsMetadata else { return .failure(Self.upgradeNeeded) }
+                return sequencer.publish(draft, at: now, into: &batch)
                     .mapError { Refusal($0, draft.topic, key: draft.key) }
             }
         }
