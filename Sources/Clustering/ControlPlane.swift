@@ -9,7 +9,7 @@ package struct ControlPlane {
     package private(set) var membership: Membership
     package private(set) var replication: Replication
     private var membershipEffects: [MembershipEffect] = []
-    /// The local sequence number of the newest member removal that is not synced yet.
+    /// The local sequence number of the newest record that removes a member; nil once that record is synced.
     private var unsyncedDeparture: UInt64?
     /// When to apply the member removals that have been synced; nil if none are pending. It starts at zero, so that the
     /// first tick applies the removals already in the registry.
@@ -82,7 +82,7 @@ package struct ControlPlane {
         case connect(NodeID, at: HostPort)
         case disconnect(NodeID)
         case memberChanged(Member, from: MemberState?)
-        /// No node has ever answered at these addresses, which this node was told to join.
+        /// This node was told to join these addresses, but none of them has ever answered.
         case isolated([HostPort])
         /// Another process uses this node's id. This process must exit.
         case conflict(NodeID)
@@ -211,7 +211,8 @@ package struct ControlPlane {
             isNewUser: shift.isNewUser, departedUser: shift.departedUser)
     }
 
-    /// The counted subscriptions of the peers, for an event loop that started after they were announced.
+    /// The subscriber counts that peers have announced, as events. An event loop needs them if it started after the
+    /// announcements.
     package var peerSubscribers: [PresenceEvent] {
         replication.presence.peerEntries.filter { $0.key.scope.kind == .subscribers }.map { event(of: $0) }
     }

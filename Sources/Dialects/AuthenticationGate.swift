@@ -10,7 +10,8 @@ package struct AuthenticationGate: Sendable {
     package static let messageLimit = 20_480
     /// The maximum total size of the text messages that a client sends before it authenticates: 256 KiB.
     package static let totalLimit = 262_144
-    /// Lets all messages pass, for conversations that refuse early messages themselves. The size limits still apply.
+    /// A gate that lets all messages pass. It is for conversations that check authentication themselves. The size
+    /// limits still apply.
     static let open = AuthenticationGate(key: "", allowed: [])
 
     /// The size limit of a message at this gate in bytes.

@@ -104,7 +104,8 @@ extension Dialect {
 
 /// A conversation that streams events in one HTTP response. After its request, the client only reads.
 ///
-/// ``Dialect/encoding`` encodes the body of a message once for all receivers. Each receiver gets its own ending.
+/// ``Dialect/encoding`` encodes the body of a message once for all receivers. ``ending(of:)`` adds the part that
+/// differs for each receiver.
 package protocol StreamDialect: Dialect {
     static var contentType: String { get }
 

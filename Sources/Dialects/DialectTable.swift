@@ -113,7 +113,8 @@ package enum DialectTable {
         bytes.prefix(2).contains { !(0x20..<0x7F).contains($0) && !"\r\n".utf8.contains($0) }
     }
 
-    /// Creates the conversation for plain TCP. With a refusal, it only tells the client why it is not admitted.
+    /// Creates the conversation for plain TCP. If `refusal` is set, the conversation only tells the client why it is
+    /// refused.
     package static func socket(_ context: ConversationContext, refusal: Refusal?) -> any Dialect {
         MQTTConversation(context, refusal: refusal)
     }

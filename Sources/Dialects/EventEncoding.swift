@@ -9,7 +9,7 @@ package struct EventEncoding: Hashable, Sendable {
     /// The client's options that affect the encoding, such as the fields of a GraphQL subscription. Empty if there are
     /// none.
     private let variant: [UInt8]
-    /// Computed once, because fan-out looks up the encoding of every branch.
+    /// The hash is computed once and stored, because fan-out looks up the encoding of every branch.
     private let storedHash: Int
     /// Whether events are sent as binary WebSocket messages instead of text messages.
     package let isBinary: Bool

@@ -1,14 +1,14 @@
 import JSON
 
 extension JSONWriter {
-    /// Returns the text of an object whose members `body` writes.
+    /// Returns the text of a JSON object. `body` writes the object's members.
     static func object(_ body: (inout JSONWriter) -> Void) -> [UInt8] {
         var writer = JSONWriter()
         writer.object(body)
         return writer.bytes
     }
 
-    /// Writes an object whose members `body` writes.
+    /// Writes an object. `body` writes the object's members.
     mutating func object(_ body: (inout JSONWriter) -> Void) {
         beginObject()
         body(&self)

@@ -6,7 +6,7 @@ struct JSONWalker {
         let kind: JSONView.Kind
     }
 
-    /// The range of a key between its quotes, and its value.
+    /// A member of an object: the range of its key without the quotes, and its value.
     struct Member {
         let key: Range<Int>
         let keyIsEscaped: Bool

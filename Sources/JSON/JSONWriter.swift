@@ -61,7 +61,7 @@ package struct JSONWriter: Sendable {
         value.withUTF8 { appendQuoted($0) }
     }
 
-    /// Writes a string that `fill` writes into a buffer of `limit` bytes.
+    /// Writes a string. `fill` puts the string's bytes into a temporary buffer of `limit` bytes.
     ///
     /// - Parameter fill: returns the length of the string. The string must be valid UTF-8 and need no escaping.
     package mutating func string(upTo limit: Int, _ fill: (UnsafeMutableBufferPointer<UInt8>) -> Int) {

@@ -164,7 +164,7 @@ public final class RoostClient: Sendable {
         return enqueue(attributes, as: messageID, isSilent: acknowledgement == .unacknowledged, timeout: timeout)
     }
 
-    /// Publishes a message with the attributes of the protocol's method `publish`.
+    /// Publishes a message. `attributes` are sent unchanged as the attributes of the protocol's `publish` method.
     package func enqueue(
         _ attributes: JSONValue, as messageID: String, isSilent: Bool = false, timeout: Duration = publishTimeout
     ) -> Publication {
@@ -260,8 +260,8 @@ public final class RoostClient: Sendable {
         _ = try await driver.request("request", attributes, options, onReply: onFrame).value
     }
 
-    /// Answers requests on a topic with the results of a function, until you call ``Responder/stop()`` or close the
-    /// client.
+    /// Calls `answer` for each request on a topic, and sends its result as the reply. This continues until you call
+    /// ``Responder/stop()`` or close the client.
     ///
     /// Return `nil` if you have sent all replies with ``IncomingRequest/reply(_:)``. If the function throws an error,
     /// the request fails with ``RoostError/Code/responderFailed`` and the error's description.

@@ -23,9 +23,10 @@ public final class Subscription: AsyncSequence, Sendable {
     public let topic: String
     /// Messages that will not arrive. Each gap is reported after the messages before it have been read.
     public let gaps: AsyncStream<Gap>
-    /// The topic's members: first the whole list, then every change. Empty if the subscription has no `presence`.
+    /// The topic's members: first the whole list, then every change. Yields nothing unless you subscribed with
+    /// `presence`.
     public let presence: AsyncStream<Presence>
-    /// The members that are typing, after every change. Empty if the subscription has no `presence`.
+    /// Yields the list of typing members whenever it changes. Yields nothing unless you subscribed with `presence`.
     public let typing: AsyncStream<[Member]>
 
     let reader: Driver.Reader
@@ -57,7 +58,7 @@ public final class Subscription: AsyncSequence, Sendable {
     /// The position after the last message that you have read. To resume from there later, pass it as `since`.
     public var cursor: Cursor { Cursor(mailbox.cursors, of: topic) }
 
-    /// Whether the subscription started or last resumed without losing messages.
+    /// True if no messages were lost at the subscription's most recent start or resume.
     public var isRecovered: Bool { mailbox.isRecovered }
 
     /// The number of messages that were lost when the subscription started or last resumed.

@@ -48,7 +48,7 @@ private func outcome(
 /// Checks that a compressed message gives the same result in one frame and in fragments, and that our own compressed
 /// messages can be read.
 private func fuzzCompressed(_ bytes: [UInt8], pieces: Int) {
-    // A longer message may exceed the limit before another error is found.
+    // Skip longer inputs. They could hit the size limit before another error is found, so the results could differ.
     guard bytes.count <= fuzzLimit else { return }
     var whole: [UInt8] = []
     FrameEncoder.frame(.binary, isCompressed: true, bytes[...], into: &whole)

@@ -80,7 +80,7 @@ package struct AccessPolicy: Equatable, Sendable {
     func rule(for name: TopicName) -> TopicRule? { topicRules.first { $0.filter.matches(name) } }
 
     /// The owner and the permission mask that a missing topic will get from its rule; nil unless the rule sets both.
-    /// With them, the node can refuse a subscriber before the topic exists.
+    /// The result lets the node refuse a subscriber before the topic exists.
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         guard let rule = rule(for: name), let owner = rule.owner, let permission = rule.permission else { return nil }
         return TopicCreation(
@@ -200,7 +200,7 @@ package struct AccessPolicy: Equatable, Sendable {
 
     private func isGranted(_ action: AccessAction, _ name: TopicName, _ principal: Principal) -> Bool {
         Self.holds(action, on: name) { action, name in
-            // Users with `monitor` can read the audit log, whatever topics their roles name.
+            // Users with `monitor` can read the audit log, regardless of which topics their roles cover.
             if name == .audit {
                 return action == .read && grants(of: principal).contains { $0.actions.contains(.monitor) }
             }

@@ -23,7 +23,7 @@ package enum ScheduleReport {
     }
 
     /// Extracts the schedule's owner and topics from a report. They determine who can see the report. Returns nil if
-    /// the report names no topics, as in earlier versions of Roost.
+    /// the report names no topics, which is the case for reports written by earlier versions of Roost.
     static func audience(of message: Message) -> (owner: String?, topics: [TopicName])? {
         guard let fields = try? JSONView(parsing: message.payload).fields([topicsKey, ownerKey]),
             let names = fields[0]?.elements(), !names.isEmpty

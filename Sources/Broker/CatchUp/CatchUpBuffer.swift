@@ -7,7 +7,7 @@ import Model
 /// The buffer is empty unless a session or a queue group reads the topic from the log.
 package struct CatchUpBuffer {
     private var readerCount = 0
-    /// The buffer holds all messages of the topic after this local sequence number.
+    /// The local sequence number at which the buffer starts. The buffer holds every later message of the topic.
     private var floor: UInt64 = 0
     private var messages = Deque<Sequenced>()
     private var bytes = 0

@@ -8,7 +8,8 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else { return }
         sessions[sessionIndex].isCongested = true
-        // HTTP requests use congestion to fetch a result chunk by chunk. That does not make them slow consumers.
+        // An HTTP request reports congestion only to fetch a result chunk by chunk, so it is not counted as a slow
+        // consumer.
         if sessions[sessionIndex].dialect != Session.requestDialect { counters[.congestions] += 1 }
         for topic in sessions[sessionIndex].feeds.keys.sorted() {
             let heads = topics[topic].heads
@@ -154,7 +155,7 @@ extension Shard {
         }
     }
 
-    /// Resumes a session's requests to list topics after it has yielded to other sessions.
+    /// Resumes a session's list-topics requests, which were paused so that other sessions could run.
     mutating func listingIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
         guard let sessionIndex = sessions.index(of: connection) else { return }
         sessions[sessionIndex].reads.resetCheckedNames()

@@ -20,8 +20,8 @@ package struct ChannelOptions: Sendable {
         case refuse
         /// The topic is created if the session may create it.
         case create(TopicDefaults)
-        /// The subscription succeeds and creates nothing. It receives all messages once the topic exists, and it
-        /// outlasts the topic's deletion.
+        /// The subscription succeeds and creates nothing. It receives all messages once the topic exists, and it stays
+        /// active if the topic is deleted.
         case wait
     }
 
@@ -33,13 +33,13 @@ package struct ChannelOptions: Sendable {
 /// A protocol's settings for the topics that it creates on first use. A matching ``TopicRule`` takes precedence.
 package struct TopicDefaults: Sendable {
     package var durability = TopicDefinition.Durability.disk
-    /// nil for the node's default.
+    /// The retention of the new topic; nil for the node's default.
     package var retention: Retention?
     /// The retention to use instead of the node's default, if that default is unlimited.
     package var fallbackRetention: Retention?
-    /// nil for the node's default.
+    /// The permission mask of the new topic; nil for the node's default.
     package var permission: PermissionMask?
-    /// nil for the session's user.
+    /// The owner of the new topic; nil for the session's user.
     package var owner: String?
 
     package init() {}
@@ -57,7 +57,7 @@ package struct MemberIdentity: Equatable, Sendable {
     }
 }
 
-/// How a subscription takes part in the cluster-wide counts of its topic.
+/// Whether a subscription is included in its topic's cluster-wide subscription count, and which updates it receives.
 package struct OccupancyOptions: OptionSet, Sendable {
     package let rawValue: UInt8
 
@@ -65,9 +65,11 @@ package struct OccupancyOptions: OptionSet, Sendable {
 
     /// The subscription is counted, and all nodes learn each change of the count at once.
     package static let counted = OccupancyOptions(rawValue: 1)
-    /// The subscriber gets the number of counted subscriptions as ``Notice/presenceCount(_:_:)`` when it changes.
+    /// Whenever the number of `counted` subscriptions changes, the subscriber gets the new number as
+    /// ``Notice/presenceCount(_:_:)``.
     package static let observesCount = OccupancyOptions(rawValue: 2)
     /// The subscriber gets ``Notice/presence(_:)`` only when a user's first connection joins or last connection leaves.
-    /// It gets these events, and the list of members, even above ``ShardSettings/listedMembers``.
+    /// It gets these events, and the list of members, even if the topic has more members than
+    /// ``ShardSettings/listedMembers``.
     package static let observesUsers = OccupancyOptions(rawValue: 4)
 }

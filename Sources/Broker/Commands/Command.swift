@@ -21,7 +21,8 @@ package enum Command: Sendable {
     case census
     /// Reads one row of a table.
     case row(TopicName, key: String)
-    /// Reads a page of the retained messages that the session may read. `after` is ``RetainedPage/next``.
+    /// Reads a page of the retained messages that the session may read. To continue, pass the previous page's
+    /// ``RetainedPage/next`` as `after`.
     indirect case retained(TopicFilter, after: TopicName?)
     /// Runs a query. Answered by one or more ``Reply/rows(_:)``.
     indirect case query(Query)
@@ -33,7 +34,7 @@ package enum Command: Sendable {
     /// Replaces the session's principal with one that the protocol has verified itself. Takes effect before the next
     /// request. Answered by ``Reply/authenticated(_:)``.
     indirect case assume(Principal)
-    /// Watches a list of topics, and replaces the previous list. The session gets each topic's number of counted
+    /// Replaces the list of topics that the session watches. The session gets each topic's number of counted
     /// subscriptions as ``Notice/presenceCount(_:_:)``: once now, and again whenever the topic becomes occupied or
     /// vacant. Answered by ``Reply/pong`` after the first reports.
     ///
@@ -155,15 +156,18 @@ package enum Command: Sendable {
         /// The content, byte for byte. The protocol must have checked that it matches ``contentType``.
         package var payload: [UInt8]
         package var contentType = ContentType.json
-        /// At most ``MessageMetadata/headerLimit``. Their size counts towards the size limit of the message.
+        /// The message's headers, at most ``MessageMetadata/headerLimit``. Their size counts towards the size limit of
+        /// the message.
         package var headers: [MessageHeader] = []
-        /// The id of a session that must not receive the message, on any node. History and queue groups ignore it.
+        /// The id of a session that must not receive the message, on any node. History and queue groups ignore this
+        /// exclusion.
         package var excludedSession: String?
         package var event: String
         package var key: String?
         package var messageID: String?
         package var acknowledgement: Acknowledgement
-        /// Whether a memory topic answers `stored` and `replicated` like `accepted`. If false, it refuses them.
+        /// Whether a memory topic treats the acknowledgement levels `stored` and `replicated` as `accepted`. If false,
+        /// it refuses a publish that asks for either level.
         package var acceptsMemoryTopic = false
         package var timeToLive: Duration?
         /// If set, a missing topic is created with these settings, provided that the session may create it.
@@ -251,9 +255,9 @@ package enum Command: Sendable {
         package var kind: TopicDefinition.Kind
         package var durability: TopicDefinition.Durability
         package var retention: Retention
-        /// nil for the configured default.
+        /// The topic's permission mask; nil for the configured default.
         package var permission: PermissionMask?
-        /// nil for the user who creates the topic. Only an admin may name another user.
+        /// The topic's owner; nil for the user who creates the topic. Only an admin may name another user.
         package var owner: String?
 
         package init(
@@ -271,7 +275,7 @@ package enum Command: Sendable {
 
     package struct ListTopics: Sendable {
         package var filter: TopicFilter?
-        /// 1 … 10,000; default 1,000.
+        /// The maximum number of topics to return, from 1 to 10,000; default 1,000.
         package var limit: Int
         /// Only topics whose names come after this one.
         package var after: TopicName?
@@ -289,7 +293,7 @@ package enum Command: Sendable {
         package var until: WallTime?
         /// Only messages before this stamp. Clients use it instead of `since` to page backwards.
         package var before: Stamp?
-        /// 1 … 1,000; default 100.
+        /// The maximum number of messages to return, from 1 to 1,000; default 100.
         package var limit: Int
         /// Whether to return only rows, without deletions. The topic must then be a table.
         package var rowsOnly = false

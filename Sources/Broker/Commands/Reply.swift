@@ -80,7 +80,7 @@ extension Reply {
 package enum RequestProgress: Equatable, Sendable {
     /// One reply from the responder. `source` is the responder's session.
     case part(TopicName, payload: [UInt8], source: String, time: WallTime)
-    /// The responder has finished after this number of replies.
+    /// The responder has finished. `replies` is the number of replies that it sent.
     case finished(TopicName, replies: Int)
     /// Confirms to a responder that its reply was forwarded. The value is the request's `replyTo` number.
     case replyTaken(UInt64)
@@ -141,7 +141,7 @@ package enum Notice: Sendable {
     indirect case request(RequestNotice)
     /// A message for this connection as a member of a queue group.
     indirect case work(DeliveryNotice)
-    /// A delivery or other news from the session's durable consumer.
+    /// A delivery or another event from the session's durable consumer.
     indirect case consumer(ConsumerNotice)
     /// An error that concerns the connection as a whole, not a particular request.
     case refused(Refusal)

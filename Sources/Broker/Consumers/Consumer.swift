@@ -9,8 +9,8 @@ final class Consumer {
     enum Stage {
         /// The directory has not answered yet.
         case claiming
-        /// The consumer waits until the record that names its new holder is replicated. It also looks for the topics in
-        /// which it has unread messages.
+        /// The directory has stored the consumer's new holder, and the consumer waits for that record to be replicated.
+        /// It also looks for the topics in which it has unread messages.
         case resuming(OpenedConsumer)
         case open
     }
@@ -25,9 +25,9 @@ final class Consumer {
     var reader: ConsumerReader
     var window: DeliveryWindow
     var saves: ConsumerSaves
-    /// The unfinished work of `open`, `subscribe` and `unsubscribe`, in order.
+    /// The queued steps of `open`, `subscribe` and `unsubscribe` commands that have not finished, in order.
     var steps = Deque<ConsumerStep>()
-    /// The protocol's own state.
+    /// Opaque data that the protocol stores with the consumer.
     var state: [UInt8] = []
     /// The ids of the latest sessions that held the consumer, oldest first.
     var sessions: [String] = []
@@ -92,7 +92,8 @@ struct Consumers {
     private var all: [ConsumerID: Consumer] = [:]
     private var ofConnections: [ConnectionID: Consumer] = [:]
     private var ofFilters = FilterTree<ArrivalList<ConsumerID>>()
-    /// The number of consumers of each filter. Unlike the tree, it can be listed without sorting.
+    /// The number of consumers that use each filter. Unlike `ofFilters`, this dictionary can be iterated without
+    /// sorting.
     private var countsOfFilters: [TopicFilter: UInt64] = [:]
     /// The number of filters that the consumers read.
     private(set) var filterCount = 0
@@ -138,7 +139,7 @@ struct Consumers {
         return counts
     }
 
-    /// The consumers that read a topic, each once.
+    /// The consumers that read a topic, without duplicates.
     func reading(_ topic: TopicName) -> [Consumer] {
         guard hasFilters else { return [] }
         let matches = ofFilters.matches(topic)

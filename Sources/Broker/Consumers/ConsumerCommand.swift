@@ -20,7 +20,8 @@ package enum ConsumerCommand: Sendable {
     /// Delivers a message that the protocol has read itself, such as a retained message. The delivery carries `tag`,
     /// which has 1 to 255 bytes.
     case enqueue(Sequenced, DeliveryGuarantee, tag: [UInt8])
-    /// Replaces the protocol's own state, at most 64 KiB. The reply is sent when the state is replicated.
+    /// Replaces the opaque state that the protocol stores with the consumer, at most 64 KiB. The reply is sent when the
+    /// state is replicated.
     case setState([UInt8])
     /// Releases the consumer. If `expiry` is not nil, it replaces ``ConsumerOptions/expiry``. If the connection ends
     /// without this command, the consumer keeps its expiry and its will.
@@ -29,21 +30,23 @@ package enum ConsumerCommand: Sendable {
 
 /// How a session opens a consumer.
 package struct ConsumerOptions: Sendable {
-    /// 1 to 1,024 bytes. Each user has separate names, so nobody can open another user's consumer.
+    /// The consumer's name, 1 to 1,024 bytes. Each user has a separate namespace, so nobody can open another user's
+    /// consumer.
     package var name: String
-    /// Whether an existing consumer continues. If false, it is discarded.
+    /// Whether to resume an existing consumer with this name. If false, the existing consumer is discarded.
     package var resumes: Bool
-    /// How long the consumer is kept without a connection. With zero, its position is never stored.
+    /// How long the consumer is kept without a connection. If this is zero, the consumer's position is never stored.
     package var expiry: Duration
     /// The maximum number of unacknowledged deliveries. Values above 1,000 count as 1,000.
     package var window: Int
     /// How long to wait for an acknowledgement before sending the message again on the same connection; nil to wait
     /// forever.
     package var ackTimeout: Duration?
-    /// The header with which a publisher lowers the guarantee of a message. Its first byte is the raw value of a
-    /// ``DeliveryGuarantee``. Messages without it get the guarantee of the subscription.
+    /// The name of a header that a publisher can set to lower the guarantee of a message. The first byte of the
+    /// header's value is the raw value of a ``DeliveryGuarantee``. Messages without the header get the guarantee of the
+    /// subscription.
     package var guaranteeHeader: String?
-    /// Whether a resumed consumer gets the messages that it has missed even if their guarantee is `unacknowledged`.
+    /// Whether a resumed consumer also receives missed messages whose guarantee is `unacknowledged`.
     package var queuesUnacknowledged = true
     package var will: LastWill?
 
@@ -57,7 +60,7 @@ package struct ConsumerOptions: Sendable {
 
 /// A message that the cluster publishes after a consumer's connection is lost or its node has failed.
 package struct LastWill: Sendable {
-    /// The permission to publish it is checked when the consumer is opened. At most 128 KiB.
+    /// The message to publish, at most 128 KiB. Permission to publish it is checked when the consumer is opened.
     package var message: Command.Publish
     /// How long the cluster waits before it publishes the will. If the consumer is resumed during the wait, the will is
     /// dropped. If the consumer ends during the wait, the will is published at once.
@@ -85,7 +88,8 @@ package enum DeliveryGuarantee: UInt8, Comparable, Sendable {
 package struct ConsumerSubscription: Equatable, Sendable {
     package struct ID: Hashable, Sendable {
         package let filter: TopicFilter
-        /// Consumers with the same filter and group share the messages: each goes to one of them. nil for no group.
+        /// The name of the group; nil for no group. Each message goes to only one of the consumers with the same filter
+        /// and group.
         package let group: String?
 
         package init(_ filter: TopicFilter, group: String? = nil) {
@@ -97,7 +101,7 @@ package struct ConsumerSubscription: Equatable, Sendable {
     package let id: ID
     /// In a group, `exactlyOnce` counts as `atLeastOnce`.
     package let guarantee: DeliveryGuarantee
-    /// Whether messages that the consumer's own connection published are left out.
+    /// Whether to skip messages published by the consumer's own connection.
     package let skipsOwn: Bool
     /// The protocol's own options, at most 1,024 bytes. They are stored, and returned with each delivery.
     package let options: [UInt8]
@@ -121,7 +125,8 @@ package enum ConsumerReply: Sendable {
     case done
 }
 
-/// A consumer that a session has just opened. Its unacknowledged deliveries follow, in their original order.
+/// A consumer that a session has just opened. Its unacknowledged deliveries are sent after this reply, in their
+/// original order.
 package struct OpenedConsumer: Sendable {
     package let isResumed: Bool
     /// Tells this consumer apart from earlier consumers with the same name. It does not change when the consumer is
@@ -142,8 +147,8 @@ package struct OpenedConsumer: Sendable {
 /// What a consumer tells its session.
 package enum ConsumerNotice: Sendable {
     case delivery(ConsumerDelivery)
-    /// The message with this number will never be sent again. Each resume repeats this notice, until the client
-    /// acknowledges the delivery.
+    /// The message with this number will never be sent again. This notice is repeated each time the consumer is
+    /// resumed, until the client acknowledges the delivery.
     case released(UInt16)
     /// An enqueued message was dropped before it was sent, for example because the session may no longer read it.
     case withdrawn
@@ -154,12 +159,14 @@ package enum ConsumerNotice: Sendable {
 /// A message for a consumer.
 package struct ConsumerDelivery: Sendable {
     package let item: Sequenced
-    /// The number that acknowledges the delivery, from 1. It has no meaning if the guarantee is `unacknowledged`.
+    /// The number that the client uses to acknowledge the delivery. Numbers start at 1. The number has no meaning if
+    /// the guarantee is `unacknowledged`.
     package let number: UInt16
     package let guarantee: DeliveryGuarantee
     /// Whether the message may have been sent before.
     package let isRedelivery: Bool
-    /// The subscriptions that match. The message is delivered once for all of them, and once more for each group.
+    /// The subscriptions that match the message. All matching subscriptions without a group share one delivery. Each
+    /// group causes a separate delivery.
     package let subscriptions: [ConsumerSubscription]
     /// The tag of ``ConsumerCommand/enqueue(_:_:tag:)``; empty for other messages.
     package let tag: [UInt8]

@@ -1,6 +1,6 @@
 import Model
 
-// The fields that the records, peer messages and announcements of consumers have in common.
+// Writes the field types shared by consumer records, peer messages and announcements.
 
 extension ByteWriter {
     mutating func flag(_ value: Bool) { u8(value ? 1 : 0) }
@@ -37,7 +37,7 @@ extension ByteReader {
 
     mutating func duration() throws(FormatError) -> Duration { .milliseconds(try count(upTo: .max)) }
 
-    /// Reads the count of a list.
+    /// Reads the length of a list and returns the range of its indices.
     mutating func listIndices() throws(FormatError) -> Range<Int> { 0..<(try count(upTo: remaining)) }
 
     mutating func enumeration<Value: RawRepresentable<UInt8>>() throws(FormatError) -> Value {

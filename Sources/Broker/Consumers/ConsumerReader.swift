@@ -8,14 +8,14 @@ struct ConsumerReader {
     /// What the running read is for.
     enum Purpose {
         case backlog(TopicName)
-        /// The messages of deliveries that were restored from a record.
+        /// Loads the messages for deliveries that were restored from the consumer's record.
         case deliveries([PendingDelivery])
     }
 
     private struct Backlog {
         /// The consumer has read everything up to this local sequence number.
         var after: UInt64
-        /// Whether the topic's catch-up buffer counts this reader.
+        /// Whether this reader is registered with the topic's catch-up buffer.
         var isBuffered = false
     }
 
@@ -69,7 +69,7 @@ struct ConsumerReader {
         turns.append(message.topic)
     }
 
-    /// Reads a topic from the log, starting at its cursor.
+    /// Queues a topic to be read from the log, starting at the consumer's cursor.
     mutating func catchUp(in topic: TopicName) {
         guard backlogs[topic] == nil else { return }
         backlogs[topic] = Backlog(after: 0)
@@ -106,7 +106,7 @@ struct ConsumerReader {
         return rest
     }
 
-    /// Returns how to read the next page of a topic's backlog.
+    /// Returns the read mode for the next page of a topic's backlog.
     mutating func nextPage(of topic: TopicIndex, _ topics: inout Topics) -> TopicRead.Mode {
         let name = topics[topic].name
         if !backlogs[name]!.isBuffered { topics.addReader(of: topic) }

@@ -13,7 +13,7 @@ struct ConsumerSaves {
         case admitMembers
     }
 
-    /// The delay of a save that nobody waits for. The delay grows by this amount for each 64 KiB of the record.
+    /// How long a save is delayed if nothing waits for it. Each full 64 KiB of the record adds the same delay again.
     private static let lazyDelay: Duration = .seconds(1)
     private static let retryDelay: Duration = .seconds(1)
     /// The minimum time between two saves, for each full 64 KiB of the record. A request of a few bytes can cause a
@@ -24,7 +24,7 @@ struct ConsumerSaves {
     private let id: ConsumerID
     private var dueAt = MonotonicTime.distantFuture
     private var waiting: [Action] = []
-    /// The actions of the save in flight; nil if there is none.
+    /// The actions to run when the save in flight is replicated; nil if no save is in flight.
     private var inFlight: [Action]?
     private var lastSize = 0
     private var earliest = MonotonicTime.zero
@@ -38,7 +38,7 @@ struct ConsumerSaves {
         ((inFlight ?? []) + waiting).compactMap { if case .reply(_, let request) = $0 { request } else { nil } }
     }
 
-    /// Schedules a save that nobody waits for.
+    /// Schedules a delayed save. Use it for progress that does not have to be stored at once.
     mutating func noteProgress(_ turn: inout Turn) {
         guard isEnabled, dueAt == .distantFuture else { return }
         schedule(at: turn.now.monotonic + Self.lazyDelay * (1 + lastSize >> 16), &turn)

@@ -10,7 +10,7 @@ struct ConsumerSubscriptions {
     private var starting: Set<ID> = []
     /// Why subscriptions failed to start. Each reason is kept until the reply is sent.
     private var failures: [ID: Refusal] = [:]
-    /// The filters whose memory topics the other nodes forward for this consumer.
+    /// The filters for which this consumer has asked other nodes to forward the messages of memory topics.
     private var interests: Set<TopicFilter> = []
     /// The presence entry of each subscription to a group.
     private(set) var memberships: [ID: PresenceKey] = [:]
@@ -77,7 +77,8 @@ struct ConsumerSubscriptions {
         return true
     }
 
-    /// Removes a subscription. Returns what the caller must withdraw for it; nil if it did not exist.
+    /// Removes a subscription. Returns its interest and group membership, which the caller must withdraw; nil if the
+    /// subscription did not exist.
     mutating func remove(_ id: ID) -> (holdsInterest: Bool, membership: PresenceKey?)? {
         guard let removed = all.removeValue(forKey: id) else { return nil }
         account(for: removed, times: -1)

@@ -4,7 +4,8 @@ import Model
 /// The messages that a consumer has read and its client has not acknowledged. Each message keeps the same 16-bit number
 /// until it is acknowledged. Messages are sent in the order in which they were added.
 struct DeliveryWindow {
-    /// The maximum number of deliveries in a record. Only messages that the protocol has enqueued can exceed it.
+    /// The maximum number of deliveries in a record. The window can hold more than this only if the protocol has
+    /// enqueued messages.
     static let storedLimit = ConsumerLimits.window + 2 * ConsumerLimits.readAhead
 
     /// The maximum number of deliveries in flight.
@@ -161,7 +162,7 @@ struct PendingDelivery {
     let partition: Partition
     let offset: UInt64
     let guarantee: DeliveryGuarantee
-    /// nil after a resume, until the message has been read from the log.
+    /// The message to deliver. After a resume, it is nil until the message has been read from the log.
     var item: Sequenced?
     var subscriptions: [ConsumerSubscription] = []
     var tag: [UInt8] = []
@@ -172,9 +173,9 @@ struct PendingDelivery {
     fileprivate var isRepeat = false
     /// When the delivery times out; nil unless it is in flight.
     fileprivate(set) var deadline: MonotonicTime?
-    /// In a group's window: the member that has the message.
+    /// The group member to which the message is assigned. Used only in the window of a group's dispatcher.
     fileprivate(set) var member: String?
-    /// In a member's window: where to report that the message is complete.
+    /// Where to report that the message is complete. Set only if a group assigned the message to this consumer.
     var assignment: ConsumerMessage.Assignment?
 
     init(topic: TopicName, partition: Partition, offset: UInt64, guarantee: DeliveryGuarantee) {

@@ -63,7 +63,8 @@ extension Shard {
         return true
     }
 
-    /// Whether a delivery should still be sent. Its message, subscription or permission may have ended while it waited.
+    /// Whether a delivery should still be sent. While it waited, the message may have expired, or the consumer may have
+    /// unsubscribed or lost its permission.
     private func isWanted(_ delivery: PendingDelivery, by consumer: Consumer, at now: Now) -> Bool {
         if let expiry = delivery.item?.record.message?.expiry, expiry <= now.wall { return false }
         guard delivery.tag.isEmpty else {
@@ -79,7 +80,7 @@ extension Shard {
             && (delivery.wasSent || delivery.subscriptions.contains { consumer.subscriptions[$0.id] != nil })
     }
 
-    /// Gives up a delivery. If the client may remember the delivery's number, the node tells it to forget the number
+    /// Abandons a delivery. If the client may remember the delivery's number, the node tells it to forget the number
     /// (`released`) before reusing it. Otherwise the client would mistake a later message with this number for a
     /// repeat.
     mutating func drop(_ delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) {

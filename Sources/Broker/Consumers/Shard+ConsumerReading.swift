@@ -74,7 +74,8 @@ extension Shard {
 
     // MARK: The log
 
-    /// Works on the next topic in which a consumer is behind. Returns whether it can go on to another topic at once.
+    /// Continues reading the next topic in which a consumer is behind. Returns whether the caller can move on to
+    /// another topic at once.
     mutating func readBacklog(of consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard let name = consumer.reader.nextTopic, !consumer.reader.isReading,
             consumer.window.room >= ConsumerLimits.readAhead / 2
@@ -91,8 +92,8 @@ extension Shard {
             }
             return true
         }
-        // A publisher may have repeated a message that the consumer read on its previous node. This node recognizes
-        // the repeat only if it has the original.
+        // A publisher may have repeated a message that the consumer read on its previous node. This node recognizes the
+        // repeat only if it has the original, so wait for the original to be replicated.
         if consumer.subscriptions.hasExactlyOnce, let cursor = consumer.reader.cursors[name],
             cursor.offsets.contains(where: { isOnItsWay($1, of: $0, in: name, consumer, at: turn.now) })
         {

@@ -1,6 +1,6 @@
 import Model
 
-// What operators see of consumers in connection lists and traces.
+// Describes consumers for the connection lists and traces that operators see.
 
 extension Shard {
     func consumerFilters(of connection: ConnectionID, upTo limit: Int) -> [TopicFilter] {

@@ -37,7 +37,8 @@ extension Shard {
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) {
         guard consumer.steps.count + subscriptions.count < ConsumerLimits.steps else { throw .rateLimited }
-        // Messages that this node has already accepted come before the subscriptions.
+        // First deliver the messages that this node has already accepted, so that the new subscriptions start after
+        // them.
         deliver(ledger.drainMailbox(), &turn)
         var results: [(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)] = []
         for subscription in subscriptions {
@@ -66,7 +67,7 @@ extension Shard {
         serve(consumer, &turn)
     }
 
-    /// Restores the subscriptions of a consumer whose new term is replicated.
+    /// Restores a consumer's subscriptions, once the record that names its new holder is replicated.
     mutating func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
         for subscription in opened.subscriptions where register(subscription, of: consumer, &turn) {
             consumer.subscriptions.markStarted(subscription.id)
@@ -124,7 +125,7 @@ extension Shard {
         return true
     }
 
-    /// Asks the other nodes to forward a filter's messages, unless it names a topic on disk.
+    /// Asks the other nodes to forward a filter's messages, unless the filter names a topic on disk.
     mutating func holdInterest(in filter: TopicFilter, for consumer: Consumer, _ turn: inout Turn) {
         guard filter.exact.flatMap({ topics[$0] })?.definition.durability != .disk,
             consumer.subscriptions.addInterest(filter), let announcement = interests.hold(filter, &turn)
@@ -196,13 +197,14 @@ extension Shard {
             consumer.steps.append(.save(.admitMembers))
         }
         consumer.stage = .open
-        // The record still says that some of these deliveries were never sent.
+        // The record marks some restored deliveries as never sent. They are about to be sent, so schedule a save.
         if consumer.window.hasQueued { consumer.saves.noteProgress(&turn) }
         if let client = consumer.client { run(.reply(.opened(opened), client.request), consumer, &turn) }
         serve(consumer, &turn)
     }
 
-    /// Visits the next topics of a filter, and queues the rest. Returns how many names were checked.
+    /// Visits the next batch of topics that match a filter, and queues a step for the remaining topics. Returns how
+    /// many names were checked.
     private mutating func scan(
         _ filter: TopicFilter, _ scan: ConsumerStep.Scan, after last: TopicName?, limit: Int, _ consumer: Consumer,
         _ turn: inout Turn

@@ -74,7 +74,7 @@ extension Shard {
         ConsumerAddress(origin: location.origin, loop: location.loop, id: turn.nextNumber())
     }
 
-    /// Asks the directory for a consumer.
+    /// Asks the directory to open a consumer.
     mutating func claim(_ consumer: Consumer, for principal: Principal, will: StoredWill?, _ turn: inout Turn) {
         consumers.insert(consumer)
         let request = DirectoryMessage.OpenRequest(
@@ -83,8 +83,8 @@ extension Shard {
         turn.send(.open(consumer.key, request), toDirectoryOf: location.origin)
     }
 
-    /// Applies the checks of a publish to a will. They must run now, because there is no session to check when the will
-    /// is published.
+    /// Validates a will in the same way as a publish. The checks must run now, because there is no session to check
+    /// when the will is published.
     private mutating func prepare(
         _ will: LastWill, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) -> StoredWill {
@@ -178,7 +178,7 @@ extension Shard {
 
     /// Stores a consumer's final state and releases it.
     ///
-    /// - Parameter refusal: the answer to its pending requests; nil if its connection has closed.
+    /// - Parameter refusal: the error for the consumer's pending requests; nil if its connection has closed.
     mutating func close(
         _ consumer: Consumer, expiry: Duration? = nil, keepsWill: Bool = true,
         because refusal: Refusal? = .unavailable("the consumer was closed, or another connection has opened it"),
@@ -296,7 +296,7 @@ extension Shard {
             directory?.inquiryLost(key, number: inquiry.number, to: peer, &turn)
             finishDirectoryInput(&turn)
         case .assigned(_, _, let assignment, _, _): returned(assignment, isCompleted: false, &turn)
-        // The receivers of these messages have timeouts.
+        // Nothing to do: whoever waits for one of these messages has a timeout.
         case .answer, .admitted, .returned: break
         }
     }

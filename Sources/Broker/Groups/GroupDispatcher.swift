@@ -25,7 +25,8 @@ struct GroupDispatcher {
     private(set) var waitingBytes = 0
     /// Offsets that were enqueued before the dispatcher rewound its read position. They are not enqueued again.
     var skipped = OffsetRanges()
-    /// Offsets that were acknowledged after their partition went to another node, and are not recorded yet.
+    /// Offsets that members acknowledged after another node took over the partition. They are not in the group's record
+    /// yet.
     var lateAcknowledgements = OffsetRanges()
     private(set) var inFlight: [UInt64: InFlightMessage] = [:]
     private(set) var members: LoadBalancer<GroupMember>
@@ -43,7 +44,8 @@ struct GroupDispatcher {
         var attempts = 0
         /// Why the last attempt failed; empty if there was none.
         var trouble = ""
-        /// Whether the message's partition went to another node while it was in flight. That node retries it.
+        /// Whether another node took over the partition while this message was in flight. If so, that node handles any
+        /// retry.
         var isHandedOver = false
 
         var bytes: Int { item.record.payloadCount }
@@ -174,7 +176,7 @@ struct GroupDispatcher {
         waitingBytes = [again, fresh].joined().reduce(0) { $0 + $1.bytes }
     }
 
-    /// Leaves partitions to another node. Members can still acknowledge the messages that are in flight.
+    /// Hands partitions over to another node. Members can still acknowledge the messages that are in flight.
     mutating func handOver(_ partitions: Set<Partition>) {
         for partition in partitions { skipped.removeAll(of: partition) }
         dropWaiting { partitions.contains($0.partition) }

@@ -31,8 +31,8 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     /// The index of the event loop that dispatches the group's messages, on a node with `loops` event loops.
     func loop(of loops: Int) -> Int { Int(hash64 % UInt64(max(1, loops))) }
 
-    /// A node's score in rendezvous hashing. When a run ends, the live node with the highest score takes over that
-    /// run's partitions for this group.
+    /// A node's score in rendezvous hashing. When a node stops or restarts, the live node with the highest score takes
+    /// over the partitions of the ended run for this group.
     func weight(of node: NodeID, for origin: Origin) -> UInt64 {
         // The finalizer of SplitMix64: if one input bit changes, about half of the bits of the weight change.
         var mixed = hash64 ^ node.rawValue &* 0x9E37_79B9_7F4A_7C15 ^ origin.node.rawValue ^ origin.epoch.rawValue << 1

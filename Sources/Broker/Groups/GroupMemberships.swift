@@ -113,7 +113,7 @@ package struct GroupMemberships {
         return membership.isLive && membership.key == work.key && client.work.count < settings.openRequestsPerConnection
     }
 
-    /// Declines all further messages for a connection. Returns whether it has none left to acknowledge.
+    /// Declines all further messages for a connection. Returns whether the connection has no unacknowledged messages.
     package mutating func stopDeliveries(to connection: ConnectionID) -> Bool {
         clients[connection]?.isMoving = true
         return clients[connection]?.work.isEmpty ?? true
@@ -178,7 +178,8 @@ package struct GroupMemberships {
         edit(connection) { $0.work.remove(number) }
     }
 
-    /// Forgets the unacknowledged messages that came from ended runs. Another node redelivers them.
+    /// Forgets the unacknowledged messages whose dispatching node has since stopped or restarted. Another node
+    /// redelivers them.
     package mutating func forgetDeliveries(ofRunsExcept living: Set<Origin>) {
         for connection in clients.keys.sorted() {
             edit(connection) { [location] client in

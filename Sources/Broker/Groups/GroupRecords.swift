@@ -21,7 +21,7 @@ package struct GroupRecords {
     private let settings: ShardSettings
     private let origin: Origin
     private var known = KnownGroups()
-    /// When the next renewal check is due. Renewals keep nodes from forgetting a group that has members.
+    /// When the next renewal check is due. Renewing a record keeps a group with members from expiring.
     private(set) var renewalsAt = MonotonicTime.distantFuture
     private var isRenewalDue = false
     /// The earliest time of the next search for expired groups.
@@ -159,7 +159,7 @@ package struct GroupRecords {
     }
 
     /// Returns the groups among `keys` whose records must be renewed now; empty if no check is due. A record needs
-    /// renewal before retention drops it from `$groups`, and before its group expires.
+    /// renewal if retention would otherwise drop it from `$groups`, or if its group would otherwise expire.
     ///
     /// Groups that had no members for a long time are not renewed.
     package mutating func dueRenewals(
@@ -210,7 +210,7 @@ struct GroupRecordReader {
     /// Notes that the requested page has arrived, or that the read has failed.
     mutating func endRead() { read = nil }
 
-    /// Continues after this page.
+    /// Moves the read position past `page`.
     mutating func advance(past page: TopicPage) { (cursor, after) = (page.cursor, max(after, page.reached)) }
 
     mutating func markAtEnd() { isFinished = true }

@@ -1,7 +1,8 @@
 import Model
 
-/// Decides which partitions this node dispatches. It always dispatches its own. For groups with acknowledgements, it
-/// also takes over some partitions of ended runs.
+/// Decides which partitions this node dispatches. The node always dispatches the partitions that it writes itself. For
+/// groups with acknowledgements, it also takes over some partitions left behind by nodes that have stopped or
+/// restarted.
 ///
 /// One live node takes over each such partition. Nodes agree on the choice only if they agree on which nodes are alive.
 /// So they wait until the cluster has been stable for ``ShardSettings/takeoverDelay``. If nodes keep starting and
@@ -13,12 +14,12 @@ package struct GroupShares {
     private let firstDelay: Duration
     /// The origins of the live peers.
     private var living: Set<Origin> = []
-    /// The origins that counted as alive at the last assignment; nil before the first assignment.
+    /// The origins that counted as alive when partitions were last assigned; nil before the first assignment.
     package private(set) var settled: Set<Origin>?
     /// For each origin in `settled` that is no longer alive, the time when it disappeared.
     private var wentAt: [Origin: MonotonicTime] = [:]
     /// Origins that have appeared or reappeared since the last assignment. This node skips the messages of a live
-    /// origin, so it must reread them if it takes over.
+    /// origin, so it must reread those messages if it later takes over the origin's partitions.
     private var returned: Set<Origin> = []
     /// When ``reassign(at:)`` must be called.
     package private(set) var dueAt = MonotonicTime.distantFuture
@@ -93,7 +94,7 @@ package struct GroupShares {
     }
 
     /// Returns the origins that disappeared less than `delay` ago. They still count as alive in this assignment. Also
-    /// schedules another assignment for when the first of their delays ends.
+    /// schedules another assignment for `delay` after the earliest disappearance.
     private mutating func justGone(at now: MonotonicTime) -> [Origin] {
         wentAt = wentAt.filter { $0.value + delay > now }
         if let first = wentAt.values.min() {

@@ -2,7 +2,7 @@ import Model
 
 /// Ranges of offsets for each partition. Queue groups use them to track messages that were settled out of order.
 package struct OffsetRanges: Equatable {
-    /// Contains no empty sets.
+    /// The offsets of each partition. A partition without offsets has no entry.
     private var sets: [Partition: RangeSet<UInt64>] = [:]
 
     package init() {}
@@ -20,7 +20,7 @@ package struct OffsetRanges: Equatable {
     /// The partitions that have ranges, sorted.
     var partitions: [Partition] { sets.keys.sorted() }
 
-    /// How many of a partition's offsets are not greater than `last`.
+    /// Counts a partition's offsets up to and including `last`.
     func offsetCount(of partition: Partition, through last: UInt64) -> UInt64 {
         let end = last.addingWithSaturation(1)
         var count: UInt64 = 0

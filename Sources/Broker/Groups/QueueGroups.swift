@@ -458,7 +458,7 @@ package struct QueueGroups {
         if let time = shares.update(runs, hasOtherNews: hasOtherNews, at: turn.now.monotonic) { wake(at: time, &turn) }
     }
 
-    /// Whether the first partition assignment since startup has been made.
+    /// Whether partitions have been assigned at least once since startup.
     package var hasSettledShares: Bool { shares.settled != nil }
 
     /// Updates which living nodes are unreachable.
@@ -470,8 +470,8 @@ package struct QueueGroups {
         wake(at: turn.now.monotonic, &turn)
     }
 
-    /// Reassigns partitions if that is due: takes over those of ended runs, and releases those that now belong to
-    /// another node. Also resends lost acknowledgements.
+    /// Reassigns partitions if an assignment is due. This node takes over partitions from nodes that have stopped or
+    /// restarted, and releases partitions that now belong to another node. Also resends lost acknowledgements.
     ///
     /// - Returns: the origins that count as alive; nil if nothing changed. Group members on this loop can still
     ///   acknowledge messages from these origins.
@@ -624,7 +624,7 @@ package struct QueueGroups {
         return changes
     }
 
-    /// Returns the records to write before ``takeOver(_:_:)``. That call discards the progress in the partitions that
+    /// Returns the records to write before ``takeOver(_:_:)``. `takeOver` discards the progress of each partition that
     /// it releases, so the progress must be saved first.
     mutating func takeRecordsBeforeTakeover(at now: MonotonicTime) -> [GroupRecord] {
         shares.dueAt <= now ? changedRecords() : []

@@ -13,7 +13,8 @@ extension Shard {
                 groups.keepDeadLetter(work, of: key)
                 continue
             }
-            // The message id detects duplicates, which are possible after a crash or when another node takes over.
+            // The message id allows deduplication. The same dead letter can be written again after a crash or when
+            // another node takes over.
             let draft = Draft(
                 topic: name, event: "dead-letter", key: message.key, publisher: "", source: "",
                 messageID: "\(key.name)/\(work.partition)/\(work.offset)".utf8.count <= settings.textBytes

@@ -7,20 +7,22 @@ import Model
 /// The order is a list of *steps*. Each step covers consecutive messages of one partition. So a topic with one
 /// publishing node needs only one step.
 package struct ArrivalOrder: Equatable, Sendable {
-    /// The node's last offsets before the first step.
+    /// The latest offset that the node had in each partition before the first step.
     private var start: Cursor
     private var steps = Deque<Step>()
-    /// The node's last offsets after the last step.
+    /// The latest offset that the node had in each partition after the last step.
     private var end: Cursor
 
-    /// The maximum number of steps. Older steps are dropped, and their numbers can no longer be converted.
+    /// The maximum number of steps. Older steps are dropped, and the message numbers that they covered can no longer be
+    /// converted to cursors.
     package static let stepLimit = 4_096
 
     private struct Step: Equatable {
         let partition: Partition
         var last: UInt64
-        /// Whether the order of arrival is unknown. The messages of adjacent unordered steps may have been interleaved
-        /// in any way.
+        /// Whether this step fills a gap between two reports, during which several partitions received messages. If so,
+        /// its messages are known to have arrived, but their order relative to the messages of neighboring unordered
+        /// steps is unknown.
         let isUnordered: Bool
     }
 
@@ -34,7 +36,7 @@ package struct ArrivalOrder: Equatable, Sendable {
         append(Step(partition: partition, last: offset, isUnordered: false))
     }
 
-    /// Continues with a later part of the same order. Parts in between may be missing.
+    /// Appends a later report from the same node. Reports between the two may be missing.
     package mutating func append(_ later: ArrivalOrder) {
         let skipped = later.start.sorted.filter { $0.offset > end[$0.partition] }
         for (partition, offset) in skipped {

@@ -1,14 +1,16 @@
 import Model
 
-/// The reads that wait until the bookmark of another run has been converted to a cursor.
+/// The reads that are waiting for a bookmark to be converted to a cursor. The bookmark was issued by another node, or
+/// by this node before a restart.
 ///
-/// A lookup first asks this node. If that gives no exact answer, it asks all other nodes and takes the best answer.
+/// A lookup first asks this node. If that gives no exact answer, it asks all other nodes and uses the cursor that
+/// covers the most messages.
 struct BookmarkLookups {
     private var lookups: [UInt64: Lookup] = [:]
 
     /// The maximum number of concurrent lookups. Further reads are refused, and clients try again.
     private static let limit = 10_000
-    /// How long a lookup waits for other nodes. One of them may have just failed.
+    /// How long a lookup waits for other nodes. A timeout is needed because one of them may have just failed.
     private static let timeout = Duration.seconds(1)
 
     struct Lookup {

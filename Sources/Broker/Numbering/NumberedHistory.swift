@@ -7,7 +7,8 @@ import Model
 package struct NumberedHistory: Sendable {
     package var topic: TopicName
     package var start: Start
-    /// At most ``ShardSettings/historyMessages``. With 0, the reply only describes the start.
+    /// The maximum number of messages to return, capped at ``ShardSettings/historyMessages``. If it is 0, the reply
+    /// describes the start position and contains no messages.
     package var limit: Int
     /// Whether to return the messages just before the start. They are still in ascending order.
     package var isBackward: Bool
@@ -28,9 +29,9 @@ package struct NumberedHistory: Sendable {
 
 /// The answer to a ``NumberedHistory``.
 package struct NumberedPage: Sendable {
-    /// Its ``TopicPage/number`` is nil if no node could convert the bookmark.
+    /// The messages that were read. The page's ``TopicPage/number`` is nil if no node could convert the bookmark.
     package let page: TopicPage
-    /// The place after the newest message.
+    /// A bookmark for the position after the topic's newest message.
     package let newest: Bookmark
 
     package init(_ page: TopicPage, newest: Bookmark) {

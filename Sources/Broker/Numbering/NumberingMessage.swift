@@ -1,12 +1,12 @@
 import Model
 
-/// What nodes tell each other so that one can continue from another's ``Bookmark``.
+/// The messages that nodes exchange so that a client can resume on one node with a ``Bookmark`` from another.
 package enum NumberingMessage: Sendable {
     /// Reports in which order an event loop has received a topic's latest messages.
     case order(TopicName, issuer: Partition, loop: Int, ArrivalOrder)
     /// Asks for the cursor of a bookmark.
     case locate(RequestID, TopicName, Bookmark)
-    /// Answers `locate` with a cursor that is certainly not ahead of the bookmark; nil if the node knows none.
+    /// Answers `locate` with a cursor that is guaranteed to be at or before the bookmark; nil if the node knows none.
     case located(RequestID, Cursor?)
 
     func encode(into writer: inout ByteWriter) {

@@ -9,7 +9,8 @@ struct OrderReports {
     private var renewals: Set<TopicName> = []
     private var lastSent = MonotonicTime.zero
 
-    /// The minimum time between reports. If the node fails, its clients may get the messages of this period twice.
+    /// The minimum time between reports. If the node fails, its clients may receive duplicates of the messages that
+    /// arrived since the last report.
     private static let pause = Duration.milliseconds(5)
     /// How often a topic with subscribers is reported even without new messages, so that peers do not forget it.
     static let renewalInterval = Duration.seconds(300)
@@ -29,7 +30,7 @@ struct OrderReports {
         unsent[topic.name]?.order.append(partition, through: offset)
     }
 
-    /// Reports again all topics that still have subscribers.
+    /// Schedules a repeat report for every reported topic that still has subscribers.
     mutating func renew(_ turn: inout Turn) {
         guard !reported.isEmpty else { return }
         renewals.formUnion(reported)
@@ -66,7 +67,7 @@ struct PeerOrders {
     private var newerSize = 0
     private var newerSince = MonotonicTime.zero
 
-    /// The maximum ``ArrivalOrder/size`` of a table: about 40 MB.
+    /// The limit on the total ``ArrivalOrder/size`` of the orders in one table. It corresponds to about 40 MB.
     private static let sizeLimit = 1_000_000
     private static let ageLimit = Duration.seconds(3_600)
 
@@ -89,7 +90,7 @@ struct PeerOrders {
         newer[key, default: [:]][loop] = order
     }
 
-    /// Returns a cursor that is certainly not ahead of the bookmark; nil if none is known.
+    /// Returns a cursor that is guaranteed to be at or before the bookmark; nil if none is known.
     func cursor(of bookmark: Bookmark, in topic: TopicName) -> Cursor? {
         let key = Key(topic: topic, issuer: bookmark.issuer)
         let orders = [newer[key], older[key]].flatMap { ($0 ?? [:]).values }

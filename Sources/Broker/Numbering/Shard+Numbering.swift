@@ -63,7 +63,7 @@ extension Shard {
         turn.answer(.numbered(NumberedPage(page, newest: newest)), connection, reference)
     }
 
-    /// Returns a new message of a numbered topic with its number. The topic's heads must not include it yet.
+    /// Attaches a number to a new message of a numbered topic. The topic's heads must not include it yet.
     mutating func numbered(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Sequenced
     {
         let partition = item.record.partition(of: message)
@@ -114,7 +114,7 @@ extension Shard {
         turn.emit(.peerMessage(.numbering(.located(id, cursor)), to: id.origin.node, loop: id.loop))
     }
 
-    /// Continues the read of a lookup that has finished.
+    /// Resumes the read that was waiting for a bookmark lookup.
     mutating func continueRead(after lookup: BookmarkLookups.Lookup?, _ turn: inout Turn) {
         guard let lookup, let sessionIndex = sessions.index(of: lookup.connection) else { return }
         sessions[sessionIndex].completeDeferredReply()

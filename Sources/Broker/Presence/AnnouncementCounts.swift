@@ -1,7 +1,7 @@
 /// Counts presence entries, in total and for each user.
 ///
-/// Each entry has a holder, such as a connection. A holder can change its user, so all its entries count for the user
-/// who added the latest one.
+/// Each entry has a holder, such as a connection. A holder can switch to a different user. All its entries count
+/// towards the user who added its most recent entry.
 struct AnnouncementCounts<Holder: Hashable> {
     private(set) var total = 0
     private var holders: [Holder: (user: String, count: Int)] = [:]
@@ -31,5 +31,5 @@ struct AnnouncementCounts<Holder: Hashable> {
 
 /// How far a user who holds `count` presence entries may exceed a limit that all users share.
 ///
-/// One user can reach such a limit alone. So another quarter is reserved for users who hold less than a twentieth.
+/// A single user could use up a shared limit. So users who hold less than 5% of the limit may exceed it by 25%.
 func presenceReserve(beyond limit: Int, forUserWith count: Int) -> Int { count < limit / 20 ? limit / 4 : 0 }

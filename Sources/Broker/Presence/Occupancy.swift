@@ -3,7 +3,7 @@ import Model
 /// Tracks how many counted subscriptions each topic has in the cluster. Also notifies this event loop's connections if
 /// they observe a topic's count or its users. See ``OccupancyOptions``.
 ///
-/// A loop announces one presence entry for each topic, however many of its connections subscribe.
+/// A loop announces only one presence entry per topic, even if many of its connections subscribe to the topic.
 package struct Occupancy {
     /// The maximum number of entries that the loops of a node announce together. Further subscriptions are refused.
     package static let entriesPerNode = 250_000
@@ -32,13 +32,15 @@ package struct Occupancy {
 
     /// Returns the reason why a subscription with these options cannot be added.
     package func refusal(of options: OccupancyOptions, in name: TopicName) -> Refusal? {
-        // Keep room for system topics. Only authorized clients can subscribe to them.
+        // Ordinary topics may fill only half of the limit. This leaves room for system topics, to which only authorized
+        // clients can subscribe.
         let limit = Self.entriesPerNode / location.loops / (name.isSystem ? 1 : 2)
         guard options.contains(.counted), ownCounts[name] == nil, ownCounts.count >= limit else { return nil }
         return .presenceLimit(limit)
     }
 
-    /// Applies a change of a subscription's options. A subscription that does not exist has no options.
+    /// Applies a change of a subscription's options. `old` is empty for a new subscription, and `new` is empty for one
+    /// that has ended.
     package mutating func change(
         _ name: TopicName, of connection: ConnectionID, from old: OccupancyOptions, to new: OccupancyOptions,
         _ turn: inout Turn

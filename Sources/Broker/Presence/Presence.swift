@@ -118,8 +118,8 @@ package struct Presence {
         turn.answer(.presenceSet(name), participant.connection, reference)
     }
 
-    /// Updates a session's presence entries after it has authenticated as a different user. Members with an identity
-    /// of their own keep it.
+    /// Updates a session's presence entries after it has authenticated as a different user. Entries that show a custom
+    /// name (``MemberIdentity``) stay unchanged.
     package mutating func userChanged(_ participant: Participant, from previous: String, _ turn: inout Turn) {
         for (name, entry) in (members[participant.connection] ?? [:]).sorted(by: { $0.key < $1.key })
         where entry.user == previous {

@@ -52,7 +52,7 @@ package struct FieldCatalog: Sendable {
         /// No message has this field yet, but it could exist: its parent object was always null or empty, or there were
         /// no messages.
         case possible(FieldPath)
-        /// Several fields that differ only in case.
+        /// The name matches several fields that differ only in case.
         case several([String])
         case nothing
     }

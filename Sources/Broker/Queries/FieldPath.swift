@@ -5,8 +5,8 @@ package struct FieldPath: Hashable, Sendable {
     package enum Step: Hashable, Sendable {
         /// The member with exactly this key.
         case member(String)
-        /// A lenient step, for names that no message has contained yet. In an object, it selects this key, falling back
-        /// to a case-insensitive match. In an array, the text is read as an index.
+        /// A step that matches loosely. It is used for names that have not appeared in any message yet. In an object,
+        /// it selects this key, falling back to a case-insensitive match. In an array, the text is read as an index.
         case likeMember(String)
         /// An element, counted from 0.
         case element(Int)

@@ -22,9 +22,10 @@ package struct Query: Sendable {
     /// Whether a live query with grouping, sorting or a limit is repeated as new messages arrive. If not, it ends after
     /// its first result.
     package var repeatsAggregates = true
-    /// How often to send a chunk even if there are no rows, to report progress; default nil, for never.
+    /// The interval at which a chunk is sent to report progress, even if there are no new rows. The default is nil,
+    /// which sends no such chunks.
     package var pulse: Duration?
-    /// How many of the newest messages of each topic to read; default nil, for all.
+    /// If set, the query reads only this many of the newest messages of each topic. By default, it reads all messages.
     package var newest: Int?
     /// The maximum number of rows in a chunk; default 1,000.
     package var chunkRows: Int
@@ -38,7 +39,7 @@ package struct Query: Sendable {
         case fields
         /// `*` contains the message itself, as `_key` and `_value`. Columns are named after the last part of their
         /// path, or after their function. Rows that come from one message have a ``QueryRow/origin``. Partitions are
-        /// numbers.
+        /// shown as numbers.
         case messages
     }
 
@@ -104,11 +105,11 @@ package enum QueryParameters: Sendable, Equatable {
 
 /// The limits of a query. Where a value is nil, the node's limit applies.
 package struct QueryLimits: Sendable, Equatable {
-    /// The total time, including the time in which the client reads the result.
+    /// The maximum duration of the query, including the time that the client takes to read the result.
     package var time: Duration?
-    /// The number of rows in the result.
+    /// The maximum number of rows in the result.
     package var rows: Int?
-    /// The total size of the messages that the query reads.
+    /// The maximum total size of the messages that the query reads.
     package var bytes: Int?
     /// How long a live query waits for new messages.
     package var idle: Duration?

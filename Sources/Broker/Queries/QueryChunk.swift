@@ -5,7 +5,7 @@ package struct QueryChunk: Sendable {
     /// The number of this chunk, starting at 0. Chunks that only report progress are not counted.
     package let number: Int
     package let columns: [QueryColumn]
-    /// Can be empty in the last chunk, and in chunks that only report progress.
+    /// The rows of this chunk. The list can be empty in the last chunk, and in chunks that only report progress.
     package let rows: [QueryRow]
     /// The progress of the query.
     package let figures: QueryFigures
@@ -28,8 +28,8 @@ package struct QueryColumn: Sendable, Equatable {
     package let name: String
     /// The special meaning of the column, for protocols that show it differently.
     package let role: Role
-    /// Field names that earlier message columns already use. When a row is flattened into one object, fields of this
-    /// column with the same names must be renamed.
+    /// Field names that earlier message columns already use. When a row is flattened into one object, any field of this
+    /// column that has one of these names must be renamed.
     package let taken: Set<String>
 
     package enum Role: Sendable {

@@ -37,7 +37,8 @@ struct SQLParser {
         let needsQuotes: Bool
         /// Whether the name alone is a column of the result.
         var isColumn = false
-        /// Whether a comma must precede the name, because it is not the first in the expansion of `_meta.*`.
+        /// Whether a comma must precede the name. This is true for every name in the expansion of `_meta.*` except the
+        /// first.
         var followsOther = false
 
         var isShared: Bool { clause == .using }

@@ -8,7 +8,7 @@ package struct ShardLocation: Hashable, Sendable {
     package let loop: Int
     /// The number of event loops on the node.
     package let loops: Int
-    /// The last local sequence number of the node's earlier runs.
+    /// The last local sequence number that the node assigned before its latest restart.
     package let restart: UInt64
 
     package init(

@@ -24,7 +24,7 @@ package enum PeerMessage: Sendable {
     /// Takes a message back from a member that did not acknowledge it in time. The message goes to another member.
     case ackTimedOut(DeliveryID, from: ConnectionID, session: String)
     indirect case consumer(ConsumerMessage)
-    /// Stays within the node.
+    /// A message between a consumer and its node's directory. It is never sent to another node.
     indirect case directory(DirectoryMessage)
     case numbering(NumberingMessage)
     case instruction(UserInstruction)
@@ -33,14 +33,14 @@ package enum PeerMessage: Sendable {
     case counted(CensusReport)
     /// Reports the fingerprints of webhook events that no other node needs to send.
     case webhooksDone([UInt64])
-    /// Asks for events of a trace.
+    /// Asks an event loop to report events for a trace.
     case trace(TraceOrder)
     /// Reports events of a trace.
     case traced(TraceReport)
     /// Reports who is connected to an event loop.
     case users(UserList)
 
-    /// When the message is returned to its sender because the destination node is unreachable.
+    /// Under which conditions the message is returned to its sender if the destination node is unreachable.
     package var returnPolicy: ReturnPolicy {
         switch self {
         // Once a request is sent, the responder may be processing it. So only unsent requests can be rerouted.

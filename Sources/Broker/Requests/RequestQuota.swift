@@ -1,7 +1,7 @@
 /// Limits the number and size of one event loop's pending requests.
 ///
-/// A single user can use up a limit, which would block all other users. So each limit has a reserve that is as large as
-/// the limit itself. Only users who hold at most a twentieth of each limit can use the reserve.
+/// A single user can use up a limit, which would block all other users. So there is a reserve: a user who holds at most
+/// 5% of each limit can still send requests, until the total reaches twice the limit.
 struct RequestQuota {
     private struct Usage {
         var count = 0

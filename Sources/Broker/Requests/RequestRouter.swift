@@ -9,8 +9,8 @@ import Model
 ///
 /// A responder identifies the request by its `replyTo` number, which is valid only on that connection.
 package struct RequestRouter {
-    /// How many replies a slow connection may leave unread. Even a reply of one byte needs a frame of hundreds of
-    /// bytes.
+    /// How many replies a slow connection may leave unread. A byte limit alone is not enough, because even a one-byte
+    /// reply needs a frame of hundreds of bytes.
     private static let unreadReplyLimit = 10_000
 
     private let settings: ShardSettings
@@ -77,8 +77,8 @@ package struct RequestRouter {
         sessions[sessionIndex].deferReply()
         turn.expire(.request(number), at: deadline)
         guard responders[command.topic] == nil else { return assign(number, avoiding: peers, &sessions, &turn) }
-        // A new responder's announcement may still be in this loop's queue, because a loop reads its sockets first. So
-        // pass the request through that queue once before letting it fail.
+        // A responder may have just subscribed, and its announcement may still be in this loop's queue: a loop reads
+        // its sockets before its queue. So pass the request through that queue once before letting it fail.
         let id = RequestID(origin: location.origin, loop: location.loop, number: number)
         turn.emit(.peerMessage(.unanswered(id, .absent, from: ""), to: location.origin.node, loop: location.loop))
     }

@@ -33,7 +33,7 @@ extension Shard {
     }
 
     /// How many presence entries this loop has announced: members of topics, responders, and members of queue groups.
-    /// The reserve that is open to this user is subtracted.
+    /// The result is reduced by the amount by which `user` may exceed the limit (see `presenceReserve`).
     func announcedCount(for user: String) -> Int {
         let total = presence.announcedCount + requests.announcedCount + memberships.counts.total + sharing.counts.total
         let own = presence.counts[user] + requests.counts[user] + memberships.counts[user] + sharing.counts[user]

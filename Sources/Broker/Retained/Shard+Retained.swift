@@ -4,14 +4,15 @@ extension Shard {
     /// Stores a message as its topic's retained message, if it has ``RetainedMessage/marker``. Returns the reason if
     /// that fails. Tables have no retained message, because their rows have separate permissions.
     ///
-    /// Call this before the message is sequenced. Then the message's acknowledgement also covers its row in
-    /// `$retained`. And a client that subscribes too late for the live message always finds the row.
+    /// Call this before the message is sequenced. This order has two effects. The message's acknowledgement also covers
+    /// its row in `$retained`. A client that subscribes too late for the live message always finds the row.
     mutating func retain(_ draft: Draft) -> Refusal? {
         guard draft.isRetained, let generation = topics[draft.topic]?.definition.generation else { return nil }
         return ledger.retain(draft, generation: generation)
     }
 
-    /// Frees the retained message of a deleted topic. If this fails, readers ignore the row because of its generation.
+    /// Deletes the retained message of a deleted topic. If this fails, readers ignore the row because it refers to a
+    /// deleted generation of the topic.
     func deleteRetained(of name: TopicName) {
         if topics.index(of: .retained) != nil { _ = ledger.publish([RetainedMessage.deletion(of: name)]) }
     }
@@ -60,7 +61,7 @@ extension Shard {
         turn.emit(.read(id, read))
     }
 
-    /// Handles the log's answer for the first name of a lookup.
+    /// Handles the result of reading the retained row for the first topic in `lookup.names`.
     mutating func retainedRead(
         _ result: Result<TopicPage, Refusal>, _ lookup: RetainedLookup, _ connection: ConnectionID, _ turn: inout Turn
     ) {

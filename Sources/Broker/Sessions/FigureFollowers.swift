@@ -5,7 +5,7 @@ package struct FigureFollowers {
     /// The time between two reports.
     private static var interval: Duration { .seconds(1) }
 
-    /// In the order in which they subscribed.
+    /// The connections, in the order in which they subscribed.
     private var followers = ConnectionList()
     /// Whether a timer or a report is pending.
     private var isDue = false

@@ -37,8 +37,8 @@ package struct Pacing {
         return true
     }
 
-    /// Resumes reading from a paused connection. Extends the pause instead if requests that were already read keep the
-    /// connection over its limit.
+    /// Resumes reading from a paused connection. If the connection is still over its limit because of requests read
+    /// earlier, extends the pause instead.
     package mutating func holdEnds(_ connection: ConnectionID, _ turn: inout Turn) {
         guard paces[connection] != nil else { return }
         if let later = paces[connection]!.release(at: turn.now.monotonic) {

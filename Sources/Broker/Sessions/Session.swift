@@ -65,7 +65,8 @@ package struct Session {
         var occupancy: OccupancyOptions = []
         /// Start positions in topics that match the wildcard but are not known to this loop yet.
         var pendingCursors: [TopicName: Cursor] = [:]
-        /// The excess entries of the cursors from which the subscription started.
+        /// How many entries of the subscription's start cursors count towards the session's limit. See
+        /// `Cursor.excessEntryCount`.
         var excessEntryCount = 0
 
         /// How many cursor entries count towards the session's limit.

@@ -9,7 +9,7 @@ package struct SessionIndex: Hashable, Comparable {
 
 /// The sessions of one event loop. They can be found by connection or by user.
 package struct Sessions {
-    /// By the index of the connection.
+    /// The sessions, indexed by connection index.
     private var storage: [Session?] = []
     /// The sessions of each user who is logged in.
     private var ofUsers: [String: SmallDictionary<ConnectionID, Void>] = [:]
@@ -43,7 +43,7 @@ package struct Sessions {
         _modify { yield &storage[Int(session.rawValue)]! }
     }
 
-    /// A session that may be closed; nil if it is.
+    /// The session at this index; nil if it is closed.
     subscript(ifOpen session: SessionIndex) -> Session? {
         _read { yield storage[Int(session.rawValue)] }
     }

@@ -172,7 +172,8 @@ extension Shard {
     /// Returns the reason why the session may not consume from a topic, that is, join a queue group or answer requests.
     func consumeRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
         guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic] else { return nil }
-        // A member gets every message of its group, but only admins may read all reports.
+        // Only admins may read all schedule reports. A queue group does not filter messages by reader, so only admins
+        // may consume this topic.
         if state.name.text == ScheduleReport.topic, !access.isAdmin(session.principal) {
             return .permissionDenied(action: AccessAction.consume.rawValue, topic: state.name.text)
         }

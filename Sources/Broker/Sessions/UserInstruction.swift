@@ -35,7 +35,7 @@ extension Shard {
         _ instruction: UserInstruction, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
-        // An instruction can subscribe a user to any topic.
+        // Only an unrestricted admin may send an instruction, because it can subscribe a user to any topic.
         guard access.isAdmin(principal), principal.narrowing == nil else {
             return turn.refuse(.permissionDenied(action: "manage", topic: "#"), connection, reference)
         }

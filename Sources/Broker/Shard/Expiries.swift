@@ -45,7 +45,7 @@ struct Expiries {
 }
 
 extension Expiries.Item {
-    /// An event loop uses each number only once.
+    /// The key by which items are sorted. It is unique, because an event loop uses each number only once.
     fileprivate var order: UInt64 {
         switch self {
         case .request(let number), .openRequest(_, let number), .openDelivery(_, let number), .flight(let number):

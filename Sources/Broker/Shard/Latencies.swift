@@ -95,7 +95,7 @@ package struct Latencies: Equatable, Sendable {
         }
     }
 
-    /// Completes all measurements: everything has been written to the sockets.
+    /// Completes all pending measurements. Call it once everything has been written to the sockets.
     package mutating func sent(at now: Now) {
         let wall = now.wall.milliseconds.multipliedWithSaturation(by: 1_000_000)
         for each in pending {

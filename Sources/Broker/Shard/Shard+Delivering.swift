@@ -81,7 +81,8 @@ extension Shard {
         }
     }
 
-    /// Takes a session off the list that receives every message. It joins the list again at the end of the batch.
+    /// Removes a session from the topic's list of live receivers, so that a message can skip it. The session rejoins
+    /// the list at the end of the batch.
     private mutating func unlist(_ name: String, from topic: TopicIndex, _ turn: inout Turn) {
         for sessionIndex in topics[topic].followers(where: { sessions[ifOpen: $0]?.name == name }) {
             guard case .listed = sessions[sessionIndex].feeds[topic]?.stage else { continue }
@@ -174,7 +175,8 @@ extension Shard {
         }
     }
 
-    /// The reason to report for offsets that are missing in the live stream; nil if nothing is lost.
+    /// The reason to report for offsets that are missing in the live stream; nil for a table, where missing offsets are
+    /// only replaced row versions.
     func liveJump(_ topic: TopicIndex) -> Gap.Reason? {
         topics[topic].definition.kind == .table ? nil : jumpReason(topic)
     }

@@ -62,7 +62,7 @@ package struct Shard {
         case removal(TopicName)
         indirect case retained(ConnectionID, RetainedLookup)
         case numbered(ConnectionID, RequestReference, TopicName, generation: UInt32)
-        /// The cursor of a bookmark, for another event loop.
+        /// Converts a bookmark to a cursor for the event loop that asked for it.
         case bookmark(RequestID)
         case describe(ConnectionID, RequestReference)
         case presence(ConnectionID, RequestReference, TopicName)

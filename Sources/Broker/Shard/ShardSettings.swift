@@ -9,11 +9,11 @@ package struct ShardSettings: Sendable {
     /// The approximate maximum size of the filters of all subscriptions of a connection, in bytes; default 4 MiB. The
     /// filters are checked for every message.
     package var selectorBytesPerConnection = 4_194_304
-    /// The maximum number of client-supplied `since` cursor entries kept per connection; default 100,000, or twice as
-    /// many as fit in one message.
+    /// The maximum number of client-supplied `since` cursor entries kept per connection; default 100,000, which is
+    /// twice as many as fit in one message.
     ///
-    /// For a wildcard subscription, all entries count for topics that this loop might not know yet. For other cursors,
-    /// only the entries beyond the first 128 count.
+    /// If a wildcard subscription has a cursor for a topic that this loop might not know yet, every entry of that
+    /// cursor counts. For other cursors, only the entries beyond the first 128 count.
     package var pendingCursorEntriesPerConnection = 100_000
     /// The maximum number of pending requests per connection; default 10,000.
     package var pendingRequestsPerConnection = 10_000
@@ -66,12 +66,13 @@ package struct ShardSettings: Sendable {
     /// The maximum number of members in a topic for which presence is reported individually; default 200. Above this
     /// limit, clients get only the count.
     package var listedMembers = 200
-    /// The maximum number of members that are listed for a subscriber that observes users; default 10,000.
+    /// The maximum number of members in a presence list, if the subscription has the option
+    /// ``OccupancyOptions/observesUsers``; default 10,000.
     package var listedMembersOfUsers = 10_000
     /// How often clients get the member count of a topic that exceeds ``listedMembers``; default once per second.
     package var presenceCountDelay: Duration = .seconds(1)
     /// The maximum number of presence members, responders and group members that a loop announces; default 20,000.
-    /// Another quarter is reserved for users who hold few of them.
+    /// Users who hold less than 5% of this limit may exceed it by 25%.
     package var presences = 20_000
     /// The maximum number of topics in which a connection can be present; default 1,000.
     package var presencesPerConnection = 1_000
@@ -120,7 +121,7 @@ package struct ShardSettings: Sendable {
     /// How long the nodes wait after a node has started or stopped before they redistribute the work for queue groups;
     /// default 1 s.
     package var takeoverDelay: Duration = .seconds(1)
-    /// How long further node starts and stops can postpone the redistribution; default 5 s.
+    /// The longest time by which the redistribution is postponed if nodes keep starting and stopping; default 5 s.
     package var takeoverTimeout: Duration = .seconds(5)
     /// The takeover delay at startup, when this node must first discover its peers; default 5 s.
     package var firstTakeover: Duration = .seconds(5)

@@ -15,7 +15,7 @@ extension [TopicName: Cursor] {
 }
 
 extension TopicRead {
-    /// The excess entries of the cursor in a history request.
+    /// How many entries of a history request's cursor count towards the limit.
     var excessEntryCount: Int {
         if case .history(.cursor(let cursor)?, _, _) = mode { cursor.excessEntryCount } else { 0 }
     }
@@ -43,7 +43,7 @@ extension Command.Since {
         }
     }
 
-    /// The excess entries of the cursors for the topics that match a filter.
+    /// How many cursor entries count towards the limit, for the topics that match a filter.
     func excessEntryCount(in filter: TopicFilter) -> Int {
         if case .start(.cursor(let cursor)) = self { return cursor.excessEntryCount }
         return (cursors ?? [:]).reduce(0) { $0 + (filter.matches($1.key) ? $1.value.excessEntryCount : 0) }

@@ -18,7 +18,8 @@ package indirect enum HeaderCondition: Hashable, Sendable {
         case isWithin(ClosedRange<Double>)
     }
 
-    /// Longer values pass no test except ``Test/exists``. This bounds the work for each subscriber.
+    /// The maximum size of a header value that can be tested, in bytes. A longer value fails every test except
+    /// ``Test/exists``. This bounds the work for each subscriber.
     private static let valueLimit = 1_024
 
     package func matches(_ message: Message) -> Bool {
@@ -45,7 +46,7 @@ package indirect enum HeaderCondition: Hashable, Sendable {
     /// Searches in linear time (Knuth-Morris-Pratt). The standard library's generic search needs about 300 ns per byte.
     private static func contains(_ part: [UInt8], in value: [UInt8]) -> Bool {
         guard part.count <= value.count else { return false }
-        // For each length of a partial match: how many bytes still match if the next byte differs.
+        // After a mismatch that follows n matching bytes, the search continues with a match of length `fallbacks[n]`.
         var fallbacks = [Int](repeating: 0, count: part.count + 1)
         var matched = 0
         func advance(over byte: UInt8) {

@@ -17,7 +17,7 @@ package struct Interests {
     }
 
     private struct Announcement {
-        /// nil if the announcement is not about a filter. See ``announce(for:_:)``.
+        /// The filter to forward; nil if the announcement is not about a filter. See ``announce(for:_:)``.
         let filter: TopicFilter?
         /// The subscriptions waiting for this announcement, oldest first.
         var waiting: [SubscribeTask.ID] = []

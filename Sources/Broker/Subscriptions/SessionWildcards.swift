@@ -2,8 +2,9 @@ import Model
 
 /// The wildcard filters of one session.
 ///
-/// A filter's *shape* is the filter without its names: `rooms/+/typing` and `users/+/inbox` have the same shape. Of all
-/// filters with one shape, at most one matches a given topic. So limiting the shapes limits the work for each topic.
+/// A filter's *shape* is the filter without its names: `rooms/+/typing` and `users/+/inbox` have the same shape. Two
+/// different filters with the same shape never match the same topic. So limiting the shapes limits the work for each
+/// topic.
 struct SessionWildcards {
     /// The maximum number of different shapes.
     static let shapeLimit = 64

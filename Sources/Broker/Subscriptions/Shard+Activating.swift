@@ -149,7 +149,8 @@ extension Shard {
     mutating func continueReading(
         from page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
-        // Later gaps are reported with the pages, between the messages.
+        // Report only the gaps that directly follow the cursor. Later gaps are reported in order with the messages, as
+        // pages are read.
         for gap in page.gaps where gap.from - 1 <= reader(sessionIndex, topic)?.cursor[gap.partition] ?? 0 {
             reportGap(gap, sessionIndex, topic, &turn)
         }

@@ -22,7 +22,7 @@ extension Shard {
         sessions[sessionIndex].principal.grants[name] = nil
     }
 
-    /// Whether a session is subscribed to a topic that does not exist, and may still read it.
+    /// Whether a session is waiting for a topic to be created and still has permission to read that topic.
     func isWaiting(_ sessionIndex: SessionIndex, for name: TopicName) -> Bool {
         subscriptions.waiting(for: name).contains(sessions[sessionIndex].connection)
             && refusal(of: .read, on: name, to: sessions[sessionIndex].principal) == nil
@@ -49,7 +49,8 @@ extension Shard {
     /// Makes a subscription wait until its topic is created.
     mutating func wait(for name: TopicName, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         subscriptions.wait(sessions[sessionIndex].connection, for: name)
-        // The topic may be created as a memory topic, whose first messages are forwarded only on request.
+        // The topic may turn out to be a memory topic. Other nodes forward those only on request, so ask now to avoid
+        // missing the first messages.
         holdInterest(of: sessionIndex, in: TopicFilter(name), &turn)
     }
 

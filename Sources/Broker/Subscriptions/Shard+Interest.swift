@@ -11,7 +11,8 @@ extension Shard {
         holdInterest(of: sessionIndex, in: TopicFilter(definition.name), &turn)
     }
 
-    /// Asks the other nodes to forward the messages of a session's subscription, unless they were asked already.
+    /// Asks the other nodes to forward the messages that match a session's subscription, unless they were asked
+    /// already.
     mutating func holdInterest(of sessionIndex: SessionIndex, in filter: TopicFilter, _ turn: inout Turn) {
         guard sessions[sessionIndex].subscriptions[filter]?.holdsInterest == false else { return }
         sessions[sessionIndex].subscriptions[filter]!.holdsInterest = true

@@ -306,8 +306,8 @@ extension Shard {
                 + "offset is \(state.heads[partition]): subscribe without \"since\", or from the beginning")
     }
 
-    /// Advances the heads past offsets that no loop will deliver. They were published to a memory topic before
-    /// forwarding to this node began.
+    /// Advances the heads past offsets that no loop will deliver. These messages were published to a memory topic
+    /// before forwarding to this node began.
     private mutating func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
         let generation = topics[topic].definition.generation
         for (partition, offset) in heads.offsets where partition.generation == generation {
@@ -326,8 +326,8 @@ extension Shard {
             if !page.forgotten.isEmpty { return abandon(id, .cursorTooOld(name, page.forgotten), &turn) }
             tasks[id]!.resolved[name] = (generation, page)
         case .failure(let refusal):
-            // If a topic was deleted in the meantime, a wildcard ignores it. All other errors are reported to the
-            // client.
+            // A wildcard subscription ignores a topic that was deleted in the meantime. All other errors are reported
+            // to the client.
             let isGone = topics.index(of: name) == nil && tasks[id]!.filter.exact == nil
             if !isGone { return abandon(id, refusal, &turn) }
         }

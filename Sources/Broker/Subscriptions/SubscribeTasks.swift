@@ -44,7 +44,8 @@ package struct SubscribeTask {
     /// The start positions that were found.
     var resolved: [TopicName: (generation: UInt32, page: TopicPage)] = [:]
 
-    /// Whether the subscription does not need its topic to exist. Responders and group members always need it.
+    /// Whether the subscription can start before its topic exists. This is never the case for responders and group
+    /// members.
     var waitsForTopic: Bool { channel.waitsForTopic && !responds && group == nil }
 
     /// The start position that was found for a topic; nil if the topic was created later.

@@ -5,7 +5,7 @@ package struct Subscriptions {
     package private(set) var count = 0
     /// The connections that have subscribed to each wildcard, in the order of subscribing.
     private var wildcards = FilterTree<ConnectionList>()
-    /// The connections that have subscribed to each topic that does not exist.
+    /// For each topic that does not exist yet, the subscribed connections that are waiting for it.
     private var waiting: [TopicName: ConnectionList] = [:]
 
     package mutating func insert(_ filter: TopicFilter, of connection: ConnectionID) {

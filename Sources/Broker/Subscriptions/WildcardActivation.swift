@@ -14,7 +14,8 @@ struct WildcardActivation {
     /// The gathered topics. They are ordered by name, except for topics that were created in the meantime. Some may
     /// have been deleted.
     private(set) var topics: [TopicIndex] = []
-    /// The gathered topics without the deleted ones. Empty after the reply was sent.
+    /// The gathered topics, excluding those that the session has since stopped following. Empty after the reply was
+    /// sent.
     private var gathered: Set<TopicIndex> = []
     /// How many topics were released; nil before the reply was sent.
     private(set) var released: Int?

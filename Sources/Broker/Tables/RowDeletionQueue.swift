@@ -20,7 +20,8 @@ struct RowDeletionQueue {
 
     /// The maximum number of queued publishes, and their maximum total payload size in bytes.
     private static let limit = (count: 1_024, bytes: 8 << 20)
-    /// How many publishes at the front of the queue can have their rows read at the same time.
+    /// Rows are read only for this many publishes at the front of the queue. This limits the number of concurrent
+    /// reads.
     private static let readLimit = 64
 
     private var items: [Item] = []

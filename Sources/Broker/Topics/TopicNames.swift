@@ -6,7 +6,7 @@ import Model
 struct TopicNames {
     static let pieceLimit = 512
 
-    /// No piece is empty.
+    /// The names in order, split into non-empty arrays.
     private var pieces: [[TopicName]] = []
 
     mutating func insert(_ name: TopicName) {
@@ -68,8 +68,8 @@ struct TopicNames {
                 return false
             }
         }
-        // This sorts just before "a/". Swift can misorder a string and its prefix if they use different code points for
-        // the same text, so the bound must not be a prefix of the names.
+        // For the filter "a/#", this lower bound sorts just before "a/". Swift can misorder a string and its prefix if
+        // they use different code points for the same text, so the bound must not be a prefix of the names.
         let first = parent.map { $0.text + ".\u{10FFFF}" } ?? ""
         let end = parent.map { $0.text + "0" }  // "0" is what follows "/"
         var lookedAt = last

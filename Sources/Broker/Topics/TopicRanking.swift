@@ -1,6 +1,6 @@
 import Model
 
-/// Finds the largest or busiest topics. It receives the topics in pages, and keeps only the best ones.
+/// Finds the largest or busiest topics. It receives the topics in pages, and keeps only the highest-ranking ones.
 package struct TopicRanking: Sendable {
     /// What the topics are compared by.
     package enum Order: String, CaseIterable, Sendable {
@@ -15,7 +15,8 @@ package struct TopicRanking: Sendable {
 
     private let order: Order
     private let limit: Int
-    /// The first reading of each topic. A rate is the growth since then.
+    /// The number of messages published to each topic when it was first sampled. The rate is calculated from the
+    /// increase since then.
     private var baselines: [TopicName: (published: Double, time: MonotonicTime)] = [:]
     /// The best topics so far, highest value first. Topics with equal values stay in the order in which they were
     /// added.
@@ -28,12 +29,12 @@ package struct TopicRanking: Sendable {
         self.limit = limit
     }
 
-    /// Records the first reading of these topics. A topic without one has the rate 0.
+    /// Records the first sample of each topic's message count. A topic that was never sampled has a rate of 0.
     package mutating func addBaselines(_ topics: [TopicDescription], at now: MonotonicTime) {
         for topic in topics { baselines[topic.definition.name] = (Self.published(to: topic), now) }
     }
 
-    /// Compares these topics with the best ones so far.
+    /// Adds these topics to the ranking, and keeps the top `limit` entries.
     package mutating func add(_ topics: [TopicDescription], at now: MonotonicTime) {
         total += topics.count
         let lowest = entries.count < limit ? -1 : entries.last?.value ?? -1

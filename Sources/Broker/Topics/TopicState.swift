@@ -7,7 +7,8 @@ struct TopicState {
     var heads: Cursor
     /// The local sequence number of the last message that this loop has delivered.
     var lastSequence: UInt64
-    /// The local sequence number of the last change to the topic's retained message; 0 if there was none in this run.
+    /// The local sequence number of the last change to the topic's retained message; 0 if there was none since the node
+    /// started.
     var retainedSequence: UInt64 = 0
     /// The list of live receivers that get every message; nil if there are none.
     var list: ListID?

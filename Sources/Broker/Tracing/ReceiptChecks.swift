@@ -4,7 +4,8 @@ import Model
 package struct OutputState: Equatable, Sendable {
     /// The bytes that the client's machine has not acknowledged, including those still queued on this node.
     package let waitingBytes: UInt64
-    /// When the client was last heard from; nil if unknown. For an event stream, this refers to the client's machine.
+    /// When the client was last heard from; nil if unknown. For a server-sent event stream, this is when the client's
+    /// machine was last heard from.
     package let heardAt: WallTime?
     /// Whether the client answers pings.
     package let answersPings: Bool
@@ -83,7 +84,8 @@ struct ReceiptChecks {
         return passed
     }
 
-    /// Returns a client's overdue checks. Each is returned once, and can still pass later.
+    /// Returns a client's overdue checks. Each check is returned only once. It stays pending, so a late pong can still
+    /// confirm it.
     mutating func takeLate(_ connection: ConnectionID, at now: MonotonicTime) -> [Check] {
         var late: [Check] = []
         for index in clients[connection]?.checks.indices ?? 0..<0 {

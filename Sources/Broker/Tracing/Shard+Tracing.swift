@@ -211,12 +211,12 @@ extension Shard {
             trace.formerNodes[node] = trace.formerNodes[node] == true || event.outcome == .unreachable
             return true
         }
-        // Every node reports this. The first report is enough.
+        // Every node reports the users of the unreachable node. Show only the first report.
         return trace.members[node]?.trouble == nil || !trace.describedNodes.insert(node).inserted
     }
 
-    /// Whether a topic is stored on disk. Only then must its messages reach every node: a memory topic is forwarded
-    /// only to nodes with subscribers.
+    /// Whether a topic is stored on disk. Only the messages of such topics must reach every node. A memory topic is
+    /// forwarded only to nodes with subscribers.
     private func isOnDisk(_ topic: TopicName) -> Bool { topics[topic]?.definition.durability == .disk }
 
     private func missing(

@@ -121,8 +121,8 @@ package struct TraceEvent: Equatable, Sendable {
     static let dataLimit = 1_024
 }
 
-/// What to trace. A topic alone traces all messages of the topic. A user alone traces all messages of the user. Both
-/// together trace what the user receives from the topic.
+/// What to trace. If only `topic` is set, the trace covers all messages of that topic. If only `user` is set, it covers
+/// all messages of that user. If both are set, it covers what the user receives from the topic.
 package struct TraceSubject: Equatable, Sendable {
     package var topic: TopicFilter?
     package var user: String?
@@ -185,8 +185,8 @@ package struct TraceReport: Equatable, Sendable {
     package var leftOut: UInt64 = 0
     package let node: NodeID
     package let loop: Int
-    /// In the report that completes this loop's answer to an `explains` order: the number of event loops on the node.
-    /// Otherwise 0.
+    /// The number of event loops on the node. It is set only in the last report that answers an `explains` order, and
+    /// is 0 in all other reports.
     package var loops = 0
 
     package init(id: TraceID, events: [TraceEvent], leftOut: UInt64 = 0, node: NodeID, loop: Int, loops: Int = 0) {

@@ -79,7 +79,7 @@ struct Tracing {
     }
 }
 
-/// A trace of an operator who is connected to this loop. It collects the reports from the loops of all nodes.
+/// A trace started by an operator who is connected to this loop. It collects the reports from the loops of all nodes.
 struct Trace {
     /// The maximum number of events queued for the operator. Further events are dropped.
     static let waitingLimit = 2_000
@@ -105,7 +105,7 @@ struct Trace {
     var hasFoundUser = false
     /// For each unreachable node, whether the traced user was connected to it. There is no entry if this is unknown.
     var formerNodes: [NodeID: Bool] = [:]
-    /// The nodes whose former users were reported.
+    /// The unreachable nodes whose last known users have already been reported to the operator.
     var describedNodes: Set<NodeID> = []
     /// The subscribers that were reported, by node and connection.
     private var clients: [NodeID: [TraceEvent.Client.Location: TraceEvent.Client]] = [:]

@@ -1,6 +1,7 @@
 import Model
 
-/// Which memory topics this node's subscribers follow, and which versions of this interest the peers have confirmed.
+/// Tracks this node's interest: the memory topics that its subscribers follow. Also tracks which version of the
+/// interest each peer has confirmed.
 package struct InterestAnnouncements {
     private var local = LocalInterest()
     /// Changes that every reachable member must still confirm, ordered by version.

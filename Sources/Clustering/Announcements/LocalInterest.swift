@@ -1,6 +1,7 @@
 import Model
 
-/// The topic filters of this node's subscribers for memory topics. The set has a version and is announced to peers.
+/// The filters with which this node's clients subscribe to memory topics. The set has a version and is announced to
+/// peers.
 struct LocalInterest {
     private var counts: [TopicFilter: Int] = [:]
     /// The version in which each filter was added.

@@ -102,7 +102,7 @@ package struct MemoryGaps {
         return nil
     }
 
-    /// Allows the next fetch, because the answer to the last one is lost: the node's lane or process has changed.
+    /// Allows a new fetch after the node's lane or process has changed. The answer to the previous fetch is lost.
     package mutating func restartFetch(from node: NodeID) { origins[node]?.requestedAt = nil }
 
     /// Checks the gaps in a node's messages. Removes those that are filled. Abandons those that have timed out or that

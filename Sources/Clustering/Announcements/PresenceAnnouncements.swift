@@ -8,8 +8,8 @@ package struct PresenceAnnouncements {
     private var local = LocalPresence()
     private var peers: [NodeID: PeerPresence] = [:]
     private var users = UserCounts()
-    /// Pending confirmations for event loops, ordered by version. Each completes when all reachable members have
-    /// received its version.
+    /// Pending confirmations for event loops, ordered by version. Each waits until all reachable members have received
+    /// that version of the announcements.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
 
     /// - Parameter node: this node.
@@ -130,7 +130,7 @@ package struct PresenceAnnouncements {
     /// The number of different users among a topic's members, across all nodes.
     package func userCount(in topic: TopicName) -> Int { users.count(in: topic) }
 
-    /// The entries of all peers, as if they had just been announced. Users are not reported as new.
+    /// Returns a `joined` change for every entry of every peer. None of these changes sets `isNewUser`.
     package var peerEntries: [PresenceShift] {
         peers.sorted { $0.key < $1.key }.flatMap { node, peer in
             peer.set.sorted.map {

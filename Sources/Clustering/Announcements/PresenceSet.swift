@@ -44,8 +44,8 @@ struct PresenceSet: Equatable {
     }
 }
 
-/// The presence set of this node's clients. Its version counts the changes. The newest changes are kept for peers that
-/// are almost up to date.
+/// The presence set of this node's clients. Each change increments its version. The newest changes are kept for peers
+/// that are almost up to date.
 struct LocalPresence {
     /// How many changes are kept. A peer that is further behind gets the whole set.
     static let keptChanges = 16_384
@@ -72,7 +72,7 @@ struct LocalPresence {
 
 /// The presence set of a peer, as far as this node has received it.
 struct PeerPresence {
-    /// 0 until the first whole set has arrived.
+    /// The version of the peer's set that this node has. It is 0 until the first whole set has arrived.
     private(set) var version: UInt64 = 0
     private(set) var set = PresenceSet()
     /// The parts received so far during a transfer of the whole set.

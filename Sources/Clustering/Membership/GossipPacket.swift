@@ -59,7 +59,7 @@ package struct MemberUpdate: Equatable, Sendable {
     /// The members that suspect this one, if its state is `suspect`. At most ``maximumAccusers``.
     package var accusers: [NodeID] = []
 
-    /// The maximum number of accusers to send. More would not shorten a suspicion further.
+    /// The maximum number of accusers to send. Additional accusers would not make a suspicion time out sooner.
     package static let maximumAccusers = 4
 }
 

@@ -2,7 +2,7 @@ import Model
 
 /// What this node knows about a member of the cluster. The node also keeps such a record for itself.
 ///
-/// Within one ``Run``, only `incarnation` and `state` change. An encoded record has at most ``maximumBytes``.
+/// Within one ``Run``, only `incarnation` and `state` change. An encoded record is at most ``maximumBytes`` long.
 package struct Member: Hashable, Sendable {
     /// The permanent identity of the node.
     package let id: NodeID
@@ -47,7 +47,7 @@ package struct Member: Hashable, Sendable {
     }
 }
 
-/// One process of a node, identified by its start time and its boot.
+/// One process of a node, identified by its start time and its random boot id.
 ///
 /// Runs of a node are ordered by start time. Ties are broken by boot. The record of a restarted process therefore
 /// replaces the old record, even though its incarnation starts again at 0.

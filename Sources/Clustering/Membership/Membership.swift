@@ -61,8 +61,8 @@ package struct Membership: Sendable {
 
     /// Sets the addresses at which other nodes may be found. Replaces earlier ones.
     ///
-    /// This node keeps sending hellos to each address, with exponential backoff, while it knows of no live node there.
-    /// At most ``Seeds/maximumCount`` addresses are used.
+    /// This node keeps sending hellos to each address, with exponential backoff, until it knows a live node at that
+    /// address. At most ``Seeds/maximumCount`` addresses are used.
     package mutating func join(_ hostPorts: [HostPort], at now: MonotonicTime, into effects: inout [MembershipEffect]) {
         seeds.replace(with: hostPorts, at: now)
         greetSeeds(at: now, into: &effects)
@@ -377,7 +377,7 @@ package struct Membership: Sendable {
         advanceChallenges(to: now, into: &effects)
     }
 
-    /// Pings the incumbents again, and accepts the newcomers whose incumbent has not answered.
+    /// Pings each challenged process again. If a process has missed all its pings, the newcomer gets its node id.
     private mutating func advanceChallenges(to now: MonotonicTime, into effects: inout [MembershipEffect]) {
         for step in challenges.advance(to: now, members: view.others) {
             switch step {
@@ -431,7 +431,8 @@ package struct Membership: Sendable {
         sendChanges(at: now, into: &effects)
     }
 
-    /// Marks the nodes that the registry lists as removed as `left`. Later gossip about them is ignored.
+    /// Sets the state of `nodes` to `left`, because the registry lists them as removed. Later gossip about them is
+    /// ignored.
     package mutating func remove(_ nodes: Set<NodeID>, at now: MonotonicTime, into effects: inout [MembershipEffect]) {
         let news = nodes.subtracting(removed).sorted()
         removed.formUnion(news)

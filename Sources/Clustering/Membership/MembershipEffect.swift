@@ -10,7 +10,7 @@ package enum MembershipEffect: Equatable, Sendable {
     case greet(HostPort)
     /// A new member was discovered (`from` is nil), or a member's state or process has changed.
     case changed(Member, from: MemberState?)
-    /// No node has ever answered at these addresses, which this node was told to join.
+    /// This node was told to join these addresses, but none of them has ever answered.
     case isolated([HostPort])
     /// Another process owns this node's id, so this process must exit. Membership has ended. The next run of this node
     /// must have a later start time than the other process.
@@ -27,7 +27,7 @@ package struct MembershipCounters: Equatable, Sendable {
     package internal(set) var packetsSent: UInt64 = 0
     /// The size of the sent packets before encryption.
     package internal(set) var bytesSent: UInt64 = 0
-    /// Includes malformed packets.
+    /// The number of packets received, including malformed ones.
     package internal(set) var packetsReceived: UInt64 = 0
     /// Packets that could not be decoded.
     package internal(set) var packetsMalformed: UInt64 = 0

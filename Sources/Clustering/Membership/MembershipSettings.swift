@@ -13,7 +13,7 @@ package struct MembershipSettings: Sendable {
     package var relays = 3
     /// The minimum duration of a suspicion is this value × max(1, log10 N) × `probeInterval`.
     package var suspicionMultiplier = 4
-    /// Without confirmations, a suspicion lasts this many times its minimum duration.
+    /// If no other member confirms a suspicion, it lasts for its minimum duration multiplied by this factor.
     package var suspicionMaximumFactor = 2
     /// How many independent confirmations reduce a suspicion to its minimum duration (Lifeguard §4.2: K).
     package var suspicionConfirmations = 2
@@ -35,11 +35,11 @@ package struct MembershipSettings: Sendable {
     package var greetInterval: Duration = .milliseconds(200)
     /// The maximum backoff between hellos to an unresponsive seed. The node never stops trying.
     package var greetIntervalMaximum: Duration = .seconds(5)
-    /// The maximum backoff while no other living member is known.
+    /// The maximum backoff between hellos to a seed while this node knows no other living member.
     package var lonelyGreetIntervalMaximum: Duration = .seconds(1)
     /// How often a process is pinged after another one has claimed its node id.
     package var challengeInterval: Duration = .milliseconds(100)
-    /// How many pings the incumbent must miss before the newcomer gets the node id.
+    /// How many pings a process must miss before it loses its node id to a newer process that claims the id.
     package var challengePings = 6
     /// How long to wait for an answer from any seed before operators are warned. The warning repeats every
     /// ``isolationReportInterval``.

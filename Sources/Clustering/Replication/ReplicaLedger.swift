@@ -11,7 +11,8 @@ package protocol ReplicaLedger: AnyObject {
     /// - Parameter isSyncDeferred: whether the sync can be delayed, because no publisher is waiting for it.
     func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64)
 
-    /// Skips positions that no longer exist. Returns false if they do not directly follow this node's last position.
+    /// Skips positions that no longer exist. Returns false if there is a gap between this node's last position and
+    /// `run`.
     func skip(_ run: AbsentRun) -> Bool
 
     /// Sets the last known offsets of peers' partitions in memory topics. Earlier messages that are missing count as
@@ -30,8 +31,8 @@ package protocol ReplicaLedger: AnyObject {
     /// The current registry.
     var registry: Registry { get }
 
-    /// The last accepted offset of a partition in a memory topic; nil if this node does not have the topic in that
-    /// generation.
+    /// The last accepted offset of a partition in a memory topic; nil if this node does not know the partition's
+    /// generation of the topic.
     func highWatermark(of memoryPartition: MemoryPartition) -> UInt64?
 
     /// The last offsets of this node's own partitions in the memory topics that match one of the filters.

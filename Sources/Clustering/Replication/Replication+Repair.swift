@@ -1,6 +1,6 @@
 import Model
 
-// Requests for records that this node lacks and that no peer pushes.
+// Requests missing records from peers when no peer pushes them to this node.
 extension Replication {
     /// A hash of the last synced positions in journals whose origin is not pushing to this node. If two nodes' hashes
     /// differ, they exchange vectors to find out which records to pull.
@@ -21,8 +21,8 @@ extension Replication {
     /// Pulls all records that a reachable peer has and this node lacks. Each origin is pulled from one peer at a time.
     mutating func pullRecords(in turn: inout ReplicationTurn) {
         var held: VersionVector?
-        // Start with a different peer each time. Otherwise, a peer that sends nothing could prevent requests to the
-        // others.
+        // Start with a different peer each time. Otherwise, a peer that sends nothing could get every pull, and the
+        // other peers would never be asked.
         let first = Int(truncatingIfNeeded: counters.pulls % UInt64(max(1, lanes.count)))
         let rotated = Array(lanes.indices.dropFirst(first)) + lanes.indices.prefix(first)
         for index in rotated where lanes[index].isReachable {

@@ -78,8 +78,8 @@ extension Replication {
         lanes[index].append(items)
     }
 
-    /// Resends all frames that the peer has not received, if it has received nothing for some time. If the peer is
-    /// silent, resends only the first frame as a probe.
+    /// Resends all unacknowledged frames if the peer has acknowledged nothing for `resendInterval`. If the peer has
+    /// also stopped sending, resends only the oldest frame as a probe.
     private mutating func resend(_ index: LaneIndex, in turn: inout ReplicationTurn) {
         let isSilent = turn.now - lanes[index].lastHeard >= settings.stallInterval
         let frames = lanes[index].window.framesToResend(
@@ -90,7 +90,7 @@ extension Replication {
         }
     }
 
-    /// Sends items that may be lost, together with the acknowledgements.
+    /// Sends items and the current acknowledgements in an unnumbered frame, which is not resent if it is lost.
     private mutating func sendUnsequenced(_ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn) {
         var body = FrameBody(version: lanes[index].version, frameLimit: settings.frameLimit)
         for item in items { body.append(item) }

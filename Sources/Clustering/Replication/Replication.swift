@@ -1,7 +1,7 @@
 import Model
 
-/// Replicates journals between nodes. Each node pushes its own records to every peer. It pulls the records that it
-/// lacks if their origin does not push them.
+/// Replicates journals between nodes. Each node pushes its own records to every peer. If a node lacks records and their
+/// origin is not pushing them, it pulls them from a peer.
 ///
 /// A pure core without I/O. The owner reports what was sequenced, synced and received, and performs the effects.
 package struct Replication {
@@ -183,8 +183,8 @@ package struct Replication {
         }
     }
 
-    /// Whether the lane to a living peer has not started yet. That peer may already have clients, so confirmations wait
-    /// for the peer until its lane is reported as down.
+    /// Whether the lane to a living peer has not started yet. That peer may already have clients, so announcements are
+    /// not confirmed until its lane starts or is reported as down.
     private var isLaneOpening: Bool {
         living.contains { peer in
             index(of: peer).flatMap { lanes[$0].epoch } == nil && !departed.contains(peer) && !watch.isDown(peer)
@@ -290,7 +290,7 @@ package struct Replication {
 
     // MARK: Status
 
-    /// When ``advance(in:)`` must be called next. Calling other methods is no substitute for that call.
+    /// When ``advance(in:)`` must be called next. The call is needed even if other methods were called in the meantime.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
         lanes.isEmpty ? .distantFuture : lastAdvance + settings.pulseInterval / 2
     }
@@ -318,8 +318,8 @@ package struct Replication {
             unreceivedBytes: window.unreceivedBytes)
     }
 
-    /// Whether a node can store records, as far as this node knows. A peer that cannot keeps sending frames, but grants
-    /// no credit.
+    /// Whether a node can store records, as far as this node knows. A peer whose disk refuses records still sends
+    /// frames, but it grants no credit.
     func isWritable(_ node: NodeID) -> Bool {
         guard node != own.node else { return isAccepting }
         return index(of: node).map { lanes[$0].lastHeard - lanes[$0].lastCredit < settings.noCreditLimit } ?? true

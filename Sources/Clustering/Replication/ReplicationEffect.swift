@@ -18,7 +18,7 @@ package enum ReplicationEffect: Sendable {
     case interestConfirmed(loop: Int, id: UInt64)
     /// Clients joined, left, changed their state, or started or stopped typing.
     case presence([PresenceShift])
-    /// Pass a peer message from a peer to the event loop with this number.
+    /// Deliver a received peer message to the event loop with this number.
     case peerMessage(loop: Int, [UInt8], from: NodeID)
     /// Return a peer message to its event loop, because the peer is unreachable or too many peer messages are queued
     /// for it.

@@ -2,7 +2,8 @@ import Model
 
 /// Intervals and limits of replication.
 package struct ReplicationSettings: Sendable {
-    /// Sets the quorum: `replicated` needs a majority of min(`replicas`, members).
+    /// The configured number of replicas. A record is `replicated` once a majority of this many nodes has synced it. If
+    /// the cluster has fewer members, a majority of the members is enough.
     package var replicas = 3
     /// The versions of the lane format that this node supports.
     package var versions = WireVersions.spoken
@@ -26,7 +27,7 @@ package struct ReplicationSettings: Sendable {
     package var stallInterval: Duration = .seconds(1)
     /// How long a lane may be silent in one direction before event loops stop sending work to the peer.
     package var silenceLimit: Duration = .seconds(2)
-    /// How long a peer may grant no credit before other nodes take over its schedules.
+    /// How long a peer can go without granting flow control credit before other nodes take over its schedules.
     package var noCreditLimit: Duration = .seconds(2)
     /// How long one direction of a lane may be silent before the connection is replaced. This is also the timeout of
     /// each new connection.
@@ -45,11 +46,12 @@ package struct ReplicationSettings: Sendable {
     /// The maximum number of pulls that this node queues for one peer. Further ones are ignored, and the peer asks
     /// again.
     package var maximumWaitingPulls = 256
-    /// The maximum number of control items queued on a lane. At the limit, this node starts no pulls over the lane. It
-    /// also cannot confirm interest changes, so it drops the peer's interest, which the peer later resends.
+    /// The maximum number of control items queued on a lane. At the limit, this node starts no pulls over the lane.
+    /// This node also cannot confirm the peer's interest changes. If one arrives, it drops its copy of the interest,
+    /// and the peer resends it later.
     package var maximumControlItems = 1_024
-    /// The maximum number of frames per direction that are received but not synced. When it is reached, this node sends
-    /// no more frames and gives the peer no credit.
+    /// The maximum number of frames per direction that are received but not synced. When the peer reaches the limit,
+    /// this node stops sending frames. When this node reaches it, the peer gets no credit.
     package var maximumUnsyncedFrames = 65_536
     /// The maximum number of frames in flight to a peer that has acknowledged nothing for ``stallInterval``. Further
     /// records are held back and later sent in large frames. This keeps thousands of small frames from piling up during

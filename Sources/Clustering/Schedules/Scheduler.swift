@@ -2,15 +2,15 @@ import Model
 
 /// Decides which schedules this node fires now.
 ///
-/// Each schedule is fired by one living member: the first one in the rendezvous order of the schedule's id. So all
-/// nodes agree without communicating. During a network partition, or until a crash is detected, two nodes may fire the
-/// same schedule. Both then publish with the same message id, and the history keeps only one message.
+/// Each schedule is fired by one living member: the one that rendezvous hashing ranks first for the schedule's id. So
+/// all nodes agree without communicating. During a network partition, or until a crash is detected, two nodes may fire
+/// the same schedule. Both then publish with the same message id, and the history keeps only one message.
 ///
-/// A node that takes over a schedule also fires what was due in the last ``makeUp``, because the previous node may have
-/// crashed before it did so. Older firings are skipped.
+/// A node that takes over a schedule also runs the firings that are at most ``makeUp`` late, because the previous node
+/// may have crashed before running them. Older firings are skipped.
 ///
-/// If a firing is due while an earlier firing of the same schedule is still running, a publish is postponed and a query
-/// is skipped. This keeps slow queries from piling up.
+/// A firing can become due while the schedule's previous firing is still running. The new firing is then postponed if
+/// it publishes a message, and skipped if it runs a query. This keeps slow queries from piling up.
 package struct Scheduler {
     /// How late a firing may be: 30 s. This is well above the time to detect a crash, and well below the deduplication
     /// window.

@@ -16,7 +16,7 @@ struct CentrifugoChannel {
     private static let nameLimit = 255
     /// Replaces a leading `$`, which would make the topic a system topic.
     private static let escapedDollar = "%24"
-    /// Holds the channel's name if the topic's name is shortened.
+    /// The header that holds the channel's full name if the topic's name had to be shortened.
     private static let nameHeader = ":name"
 
     enum Operation {
@@ -83,10 +83,10 @@ struct CentrifugoChannel {
         return options.contains(client) || isSubscribed && options.contains(subscriber)
     }
 
-    /// The settings with which the channel's first use creates its topic.
+    /// Returns the settings for the channel's topic, which is created when the channel is first used.
     ///
-    /// - Parameter isOwnedByUser: whether the user becomes the topic's owner. An owner can lock others out, so this
-    ///   is only for users whose role lets them create topics.
+    /// - Parameter isOwnedByUser: whether the user becomes the topic's owner. An owner can lock others out, so this is
+    ///   only for users whose role lets them create topics.
     func topicDefaults(isOwnedByUser: Bool) -> TopicDefaults {
         var defaults = TopicDefaults()
         defaults.durability = namespace.history == nil ? .memory : .disk

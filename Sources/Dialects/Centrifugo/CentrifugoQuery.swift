@@ -1,7 +1,7 @@
 import Broker
 import Model
 
-/// A question about a channel. Clients and the server API ask the same ones.
+/// A request for a channel's presence or history. It comes from a client or from the server API.
 enum CentrifugoQuery {
     case presence
     case presenceStats
@@ -27,7 +27,7 @@ enum CentrifugoQuery {
             return .presence(channel.topic)
         }
         try channel.requireHistory()
-        // The publication at `since` is left out in both directions.
+        // The result excludes the publication at `since`, whether it is read forward or backward.
         if isReversed, since?.offset != 0 { since?.offset -= 1 }
         let end = NumberedHistory.Start.local(isReversed ? .newest : .oldest)
         guard let start = since == nil ? end : since?.start else { throw CentrifugoError(.unrecoverablePosition) }
@@ -75,7 +75,7 @@ enum CentrifugoQuery {
     }
 }
 
-/// A client's place in a channel. It is a ``Bookmark``, unless the epoch is empty or comes from another server.
+/// A client's position in a channel. It corresponds to a ``Bookmark`` if a Roost node issued the epoch.
 struct CentrifugoPosition {
     var offset: UInt64
     let epoch: String

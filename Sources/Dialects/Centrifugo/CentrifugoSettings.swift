@@ -3,16 +3,17 @@ import Model
 
 /// How a node serves Centrifugo's clients.
 package struct CentrifugoSettings: Sendable {
-    /// The options of each namespace; the empty name is for channels without one.
+    /// The options of each namespace, by name. Channels without a namespace use the entry with the empty name.
     ///
-    /// nil if the node has no Centrifugo configuration. Then every channel has all features, and the user's roles decide
-    /// what a client may do.
+    /// nil if the node has no Centrifugo configuration. Then every channel has all features, and the user's roles
+    /// decide what a client may do.
     package var namespaces: [String: CentrifugoNamespace]?
     /// Channels with this prefix need a subscription token.
     package var privatePrefix = "$"
     /// The topic prefixes of Pusher apps. The permissions of a namespace do not apply to these topics.
     package var reservedPrefixes: [String] = []
-    /// Each user is subscribed to the channel with this prefix and the user's name; nil for no personal channels.
+    /// The prefix of personal channels; nil disables them. Each user is subscribed to the channel whose name is this
+    /// prefix followed by the user's name.
     package var personalPrefix: String?
     /// Whether clients may connect without a token.
     package var allowsAnonymous = false
@@ -21,13 +22,14 @@ package struct CentrifugoSettings: Sendable {
     /// The maximum number of channels per connection.
     package var channelLimit = 128
     package var pingInterval = Duration.seconds(25)
-    /// Less than ``pingInterval``.
+    /// How long a client has to answer a ping. Must be less than ``pingInterval``.
     package var pongTimeout = Duration.seconds(8)
-    /// How long a connection outlasts its token. Clients only start to refresh a token when it expires.
+    /// How long a connection stays open after its token has expired. Clients only start to refresh a token when it
+    /// expires.
     package var connectionGrace = Duration.seconds(25)
     /// The minimum time for which a subscription continues after its token has expired.
     package var subscriptionGrace = Duration.seconds(25)
-    /// When a publish to a channel with history is answered.
+    /// How durably a message must be stored before its publish is answered. Applies to channels with history.
     package var acknowledgement = Acknowledgement.replicated
 
     /// The user that publishes for the server API and owns the topics of channels. The name starts with `$`, so the

@@ -5,9 +5,9 @@ import Model
 struct CentrifugoToken {
     /// The claims as JSON.
     let claims: [UInt8]
-    /// Empty for an anonymous user.
+    /// The user's name; empty for an anonymous user.
     let user: String
-    /// Empty in a connection token.
+    /// The channel that a subscription token is for; empty in a connection token.
     let channel: String
     let grant: CentrifugoGrant
     /// The server-side subscriptions of a connection token.
@@ -35,10 +35,10 @@ struct CentrifugoToken {
     }
 }
 
-/// The settings that the application attaches to a subscription or a connection when it allows one. They come from a
-/// token or from the server API.
+/// The settings that the application chooses when it authorizes a subscription or a connection. They come from a token
+/// or from the server API.
 struct CentrifugoGrant {
-    /// Shown to other clients.
+    /// Information about this client that other clients can see.
     var info: CentrifugoData?
     /// Sent to the client when it is subscribed.
     var data: CentrifugoData?

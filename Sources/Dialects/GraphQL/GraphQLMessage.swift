@@ -51,7 +51,7 @@ enum GraphQLMessage {
         return id
     }
 
-    /// Returns the token in `authorization`, with or without `Bearer`. The key may start with a capital letter.
+    /// Returns the token in the payload's `authorization` or `Authorization` field. A `Bearer` prefix is removed.
     private static func token(_ payload: JSONView?) throws(Malformed) -> String? {
         guard let value = payload?["authorization"] ?? payload?["Authorization"], !value.isNull else { return nil }
         guard let text = value.string else {
@@ -120,7 +120,7 @@ enum GraphQLMessage {
         return Array(#"{"id":"#.utf8) + writer.bytes + Array(#","type":"next","payload":"#.utf8)
     }
 
-    /// Encodes a `next` message that carries no event, so the subscription's field is null.
+    /// Encodes a `next` message that carries no event. The subscription's field is null in such a message.
     static func nextWithoutEvent(
         _ id: String, _ key: String, errors: [GraphQLError], _ body: (inout JSONWriter) -> Void
     ) -> [UInt8] {

@@ -16,7 +16,7 @@ struct GraphQLOperation {
     private var pending: [GraphQLExecution.PendingCommand] = []
     private var waiting = 0
 
-    /// Reads the subscription's only field, which says what to subscribe to.
+    /// Creates an operation. For a subscription, reads its single root field to find out what to subscribe to.
     init(id: String, number: UInt32, plan: GraphQLPlan) throws(GraphQLError) {
         self.id = id
         self.number = number

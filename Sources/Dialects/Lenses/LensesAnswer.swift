@@ -153,8 +153,8 @@ struct LensesAnswer {
         writer.endObject()
     }
 
-    /// How many bytes of messages are flattened in one row: 2 MiB. Further messages stay nested, because making their
-    /// field names unique would block the event loop.
+    /// The maximum total size of the messages whose fields are merged into one row's `value`: 2 MiB. Further messages
+    /// stay nested, because making their field names unique would block the event loop.
     private static let flattenedByteLimit = 2 << 20
 
     /// Returns the name, with a number appended if another column already has it.

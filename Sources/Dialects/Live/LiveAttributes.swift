@@ -14,7 +14,7 @@ struct LiveAttributes {
 
     func string(_ name: StaticString) throws(Refusal) -> String? { try string(try value(name), named: name) }
 
-    /// Returns the string in a value that was already looked up, or `nil` if it is missing.
+    /// Returns `value` as a string, or `nil` if it is missing or `null`. `name` is used in the error message.
     func string(_ value: JSONView?, named name: StaticString) throws(Refusal) -> String? {
         guard let value, !value.isNull else { return nil }
         guard let string = value.string else { throw wrong(name, value, "a string") }
@@ -32,7 +32,7 @@ struct LiveAttributes {
         try integer(try value(name), named: name, in: range)
     }
 
-    /// Returns the whole number in a value that was already looked up, or `nil` if it is missing.
+    /// Returns `value` as a whole number, or `nil` if it is missing or `null`. Throws if it is outside `range`.
     func integer(_ value: JSONView?, named name: StaticString, in range: ClosedRange<Int64>) throws(Refusal) -> Int64? {
         guard let value, !value.isNull else { return nil }
         guard let integer = value.integer, range.contains(integer) else {
@@ -56,7 +56,7 @@ struct LiveAttributes {
         return try topicTexts([fields[0], fields[1], fields[2]], upTo: limit)
     }
 
-    /// Like ``topicTexts(upTo:)``, but takes the values of the three keys, already looked up.
+    /// Like ``topicTexts(upTo:)``, for a caller that has already looked up `topicName`, `topic` and `name`.
     private func topicTexts(_ spellings: [JSONView?], upTo limit: Int) throws(Refusal) -> [String] {
         let given = spellings.compactMap { $0 }.filter { !$0.isNull }
         guard let value = given.first else {

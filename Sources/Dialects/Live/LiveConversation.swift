@@ -36,7 +36,8 @@ package final class LiveConversation: TranslatingDialect {
         }
     }
 
-    // The only part of the context that is kept. This saves memory, because every idle connection has a conversation.
+    // The conversation keeps only this part of its context. This saves memory, because even idle connections have a
+    // conversation.
     private let node: ConversationContext.Node
     private let variant: Variant
     private var batches = LiveBatches()

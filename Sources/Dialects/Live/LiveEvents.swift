@@ -77,7 +77,7 @@ enum LiveEvents {
         return writer.bytes
     }
 
-    /// Writes `id`, `partition`, `offset` and `timestamp`, which events and responses to `publish` contain.
+    /// Writes `id`, `partition`, `offset` and `timestamp`. These fields appear in events and in responses to `publish`.
     static func writePosition(
         _ partition: Partition, _ offset: UInt64, _ time: HybridTime, to writer: inout JSONWriter
     ) {

@@ -90,6 +90,6 @@ struct LiveFields {
         }
     }
 
-    /// Returns the value of the key with this index in `names`.
+    /// Returns the value of one key. `index` is the key's position in the initializer's `names`.
     subscript(index: Int) -> JSONView? { values[index] }
 }

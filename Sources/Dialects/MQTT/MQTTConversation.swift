@@ -3,13 +3,15 @@ import Model
 
 /// MQTT 3.1, 3.1.1 and 5.0, over TCP or in binary WebSocket messages.
 ///
-/// This type begins and ends the connection, and decides when the next packet is read. ``MQTTSession`` does the rest.
+/// This type handles the start and the end of the connection, and decides when the next packet is read. ``MQTTSession``
+/// does the rest.
 package final class MQTTConversation: Dialect {
     static let subprotocols = ["mqtt", "mqttv3.1"]
-    /// The node stops reading while more than this many bytes wait behind an unanswered packet.
+    /// Input is buffered while an earlier packet waits for its answer. The node stops reading from the client while the
+    /// buffer exceeds this many bytes.
     private static let pauseThreshold = 16_384
-    /// The connection ends if its waiting input exceeds this many packets of the maximum size. Pausing alone is not
-    /// enough, because compressed messages that were already read can expand to much more.
+    /// The node closes the connection if the buffered input exceeds this multiple of the maximum packet size. Pausing
+    /// alone is not enough, because compressed messages that were already read can expand to much more.
     private static let backlogPackets = 8
     /// How many packets are handled before other connections get a turn. One WebSocket message can contain far more.
     private static let packetsPerTurn = 16_384
@@ -27,7 +29,8 @@ package final class MQTTConversation: Dialect {
     private var isYielding = false
 
     private enum Stage {
-        /// A refused connection waits for CONNECT too, because the answer depends on the client's version.
+        /// The node waits for CONNECT even if it has already decided to refuse the connection, because the refusal's
+        /// format depends on the client's MQTT version.
         case awaitingConnect(refusal: Refusal?)
         case connecting(MQTTHandshake)
         case connected
@@ -42,8 +45,8 @@ package final class MQTTConversation: Dialect {
 
     package var encoding: EventEncoding { .mqtt(encoder.version) }
 
-    /// The gate can stay open: the conversation refuses all text messages, and the decoder makes sure that CONNECT
-    /// comes first.
+    /// The gate lets everything pass. This is safe because the conversation refuses all text messages, and the decoder
+    /// makes sure that CONNECT comes first.
     package var authenticationGate: AuthenticationGate? { .open }
 
     package func steps(for text: [UInt8]) -> [DialectStep] {
@@ -117,7 +120,7 @@ package final class MQTTConversation: Dialect {
         var turn = MQTTTurn(encoder)
         do throws(MQTTFailure) {
             if case .connecting(let handshake) = stage, handshake.isOpening {
-                // Publishing does not need the consumer.
+                // The consumer is not open yet, but publishing does not need it. Continue with a placeholder.
                 let unopened = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
                 try accept(handshake, unopened, &turn)
             }
@@ -127,14 +130,14 @@ package final class MQTTConversation: Dialect {
                 try receive(packet, &turn)
             }
         } catch {
-            // The client is gone, so the error only ends the input.
+            // The client is gone, so the error cannot be reported. Stop processing its packets.
         }
         if case .connected = stage { session?.close(keepsWill: true, &turn) }
         stage = .ended(lastPacket: nil)
         return turn.requests
     }
 
-    /// Handles one input, and then the packets that need not wait any longer.
+    /// Runs `body` to handle one input. Then handles buffered packets for as long as the conversation accepts them.
     private func runTurn(_ body: (inout MQTTTurn) throws(MQTTFailure) -> Void) -> [DialectStep] {
         if case .ended = stage { return [] }
         var turn = MQTTTurn(encoder)

@@ -3,12 +3,13 @@ import Model
 
 /// Sends a consumer's deliveries to the client, and passes the client's acknowledgements back.
 struct MQTTDeliveries {
-    /// The maximum number of topic aliases that the node assigns to a client. Further topics keep their names.
+    /// The maximum number of topic aliases that the node assigns to a client. Further topics are always sent with their
+    /// full names.
     private static let aliasLimit: UInt32 = 64
 
     private let aliasCount: Int
     private var aliases: [TopicName: Int] = [:]
-    /// The packet that the client must send next for each delivery. The consumer's window limits their number.
+    /// The packet that the client must send next for each delivery. The consumer's window limits the number of entries.
     private var expected: [UInt16: MQTTPacket.Kind] = [:]
 
     /// - Parameter aliasMaximum: the client's Topic Alias Maximum.
@@ -39,13 +40,14 @@ struct MQTTDeliveries {
         }
     }
 
-    /// Called when the cluster will never send this message again.
+    /// Sends PUBREL. Called once it is certain that the cluster will never send this message again.
     mutating func release(_ id: UInt16, _ turn: inout MQTTTurn) {
         expected[id] = .pubcomp
         turn.send(.pubrel, id: id)
     }
 
-    /// Called when the consumer refuses a PUBREC. If the id is unknown, PUBREL lets the client forget it too.
+    /// Called when the consumer refuses a PUBREC. If the node does not know the packet id, it sends PUBREL anyway, so
+    /// that the client can forget the id.
     func receiptRefused(_ id: UInt16, _ refusal: Refusal, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         guard !MQTTReason(refusal).isTemporary else { throw MQTTFailure(refusal) }
         if expected[id] == nil { turn.send(.pubrel, id: id) }

@@ -7,12 +7,13 @@ package struct MQTTSettings: Sendable {
     package var sessionExpiry: Duration = .seconds(7 * 86_400)
     /// MQTT 5 clients with a longer keep-alive are asked to use this one; default 60 s.
     package var keepAlive: Duration = .seconds(60)
-    /// How long a client may take from connecting to its CONNACK; default 10 s.
+    /// The time limit from opening a connection until the node sends CONNACK; default 10 s.
     package var connectLimit: Duration = .seconds(10)
 
     package init() {}
 
-    /// MQTT clients cannot read history, so their topics keep a message only as long as a session can wait for it.
+    /// The settings for topics that MQTT clients create. By default, these topics keep messages only for
+    /// ``sessionExpiry``: MQTT clients cannot read history, and no offline session is kept longer than that.
     var topicDefaults: TopicDefaults {
         var defaults = TopicDefaults()
         defaults.fallbackRetention = Retention(seconds: UInt64(clamping: sessionExpiry.components.seconds))
@@ -21,7 +22,7 @@ package struct MQTTSettings: Sendable {
 }
 
 extension ConversationContext {
-    /// The size limit of a client's packet in bytes: a message, and room for the longest topic name.
+    /// The size limit of a client's packet in bytes: the message size limit, plus room for the longest topic name.
     var mqttPacketLimit: Int { (node.limits?.messageBytes ?? ShardSettings().messageBytes) + 65_536 }
 }
 
@@ -29,7 +30,7 @@ extension ConversationContext {
 final class MQTTHandshake {
     /// The maximum length of a client id in bytes.
     private static let clientIDLimit = 1_000
-    /// The number of unacknowledged messages for a client that states no Receive Maximum.
+    /// The maximum number of unacknowledged deliveries to a client whose CONNECT has no Receive Maximum.
     private static let defaultWindow = 256
 
     let connect: MQTTPacket.Connect
@@ -37,7 +38,7 @@ final class MQTTHandshake {
     let connectionName: String
     /// How long the session is kept without a connection.
     let expiry: Duration
-    /// Whether the credentials have been checked, and only the consumer is missing.
+    /// Whether the credentials have been checked and the handshake is waiting for the consumer to open.
     private(set) var isOpening = false
     private let settings: MQTTSettings
 
@@ -63,7 +64,8 @@ final class MQTTHandshake {
 
     private var clientID: String { connect.clientID.isEmpty ? connectionName : connect.clientID }
 
-    /// Checks the password, which may be a token. Without one, the connection keeps the principal that it has.
+    /// Checks the password, which may be a token. If CONNECT has no password, the connection keeps its current
+    /// principal.
     func authenticate(_ turn: inout MQTTTurn) throws(MQTTFailure) {
         guard let bytes = connect.password, !bytes.isEmpty else { return try openConsumer(&turn) }
         let password = String(decoding: bytes, as: UTF8.self)
@@ -115,9 +117,9 @@ final class MQTTHandshake {
 }
 
 /// Detects a client that is silent for one and a half times its keep-alive [MQTT-3.1.2-22]. It counts timer ticks, so
-/// that a packet costs no clock reading.
+/// that it need not read the clock for each packet.
 struct MQTTKeepAlive {
-    /// A quarter of the keep-alive.
+    /// The timer's interval: a quarter of the keep-alive.
     let tick: Duration
     private var silentTicks = 0
 

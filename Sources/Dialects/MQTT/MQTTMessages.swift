@@ -3,11 +3,12 @@ import Model
 
 /// The reserved headers in which a message keeps its MQTT fields.
 enum MQTTHeader {
-    /// One byte. A message from another protocol has none, and gets the QoS of the subscription.
+    /// The message's QoS, as one byte. Messages from other protocols lack this header, and are delivered with the
+    /// subscription's QoS.
     static let qos = ":mqtt-qos"
     /// The ``MQTTProperty/forwarded`` properties, encoded as in a packet.
     static let properties = ":mqtt-properties"
-    /// The prefix for a user property whose own name would be reserved.
+    /// This prefix is added to a user property's name if that name is reserved as a header name.
     static let userPrefix = ":mqtt-user"
     /// The full name of a topic whose name was shortened.
     static let name = ":name"
@@ -56,7 +57,8 @@ extension MQTTPacket.Publish {
         if let stored = message.header(MQTTHeader.properties) {
             var reader = MQTTFieldReader(stored[...])
             do { properties = try MQTTProperties(from: &reader, allowing: MQTTProperty.forwarded) } catch {
-                // A newer node may have written properties that this node does not know. Deliver the rest.
+                // A node with a newer version may have stored properties that this node does not know. Deliver the
+                // message without the stored properties.
             }
         }
         if let expiry = message.expiry {

@@ -4,30 +4,32 @@ import Model
 
 /// Publishes a client's messages, and acknowledges them in their order of arrival (§4.6).
 struct MQTTPublisher {
-    /// The Receive Maximum that the node announces. Many clients ignore it, so the node only pauses a client that has
-    /// this many unanswered packets. The node ends the connection only if the client has too many unreleased QoS 2
-    /// messages.
+    /// The Receive Maximum that the node announces. Many clients ignore it. So if a client has this many unanswered
+    /// packets, the node pauses it instead of disconnecting it. The node ends the connection only if the client has too
+    /// many unreleased QoS 2 messages.
     static let receiveMaximum = 1_024
     /// The Topic Alias Maximum that the node announces.
     static let aliasMaximum: UInt32 = 10
     /// The longest name that can have an alias, in bytes. This limits the work that a tiny packet can cause.
     static let aliasedNameLimit = 1_024
-    /// The node pauses a client whose held messages exceed this size, in bytes.
+    /// The node pauses a client if the messages in `held` exceed this size, in bytes.
     private static let heldByteLimit = 1 << 20
 
     private let settings: MQTTSettings
     private var aliases: [UInt32: String] = [:]
     private var exchanges: MQTTExchanges
-    /// nil if the session ends with the connection, so that nothing is saved.
+    /// Tracks the saves of the QoS 2 exchanges. It is nil if the session ends with its connection, because such a
+    /// session saves nothing.
     private var saves: Saves?
     /// Actions that wait until the exchanges are saved. Later messages wait behind them, to keep the order.
     private var held = Deque<(action: Action, save: UInt64)>()
     private var heldBytes = 0
     private var answers = Deque<Answer>()
-    /// The request number of the first answer.
+    /// The request number of the first entry in `answers`.
     private var firstNumber: UInt32 = 0
 
-    /// Counts the saves of the exchanges. One save runs at a time, and the next covers all changes in the meantime.
+    /// Counts how often the QoS 2 exchanges are saved. Only one save runs at a time. Changes made during a save go into
+    /// the next one.
     private struct Saves {
         var needed: UInt64 = 0
         var started: UInt64 = 0
@@ -43,7 +45,7 @@ struct MQTTPublisher {
     private struct Answer {
         let kind: MQTTPacket.Kind
         let id: UInt16
-        /// nil until the outcome is known.
+        /// The acknowledgement to send; nil until the outcome of the publish is known.
         var packet: [UInt8]?
     }
 
@@ -80,7 +82,8 @@ struct MQTTPublisher {
         performOrHold(.publish(command, number: number), until: messageID == nil ? 0 : requireSave(), &turn)
     }
 
-    /// Handles PUBREL. PUBCOMP lets the client reuse the id, so it waits until the release is saved.
+    /// Handles PUBREL. The node sends PUBCOMP only after it has saved the release, because the client may then reuse
+    /// the id.
     mutating func release(_ id: UInt16, _ turn: inout MQTTTurn) {
         exchanges.release(id)
         performOrHold(.complete(id: id), until: requireSave(), &turn)
@@ -88,7 +91,8 @@ struct MQTTPublisher {
 
     /// Handles the outcome of a publish.
     ///
-    /// - Throws: if the refusal is temporary. A client sends a message again only after it has reconnected.
+    /// - Throws: if the refusal is temporary. This closes the connection, because clients resend a message only after
+    ///   reconnecting.
     mutating func answer(
         _ number: UInt32, refusal: Refusal?, isExplained: Bool = true, _ turn: inout MQTTTurn
     ) throws(MQTTFailure) {
@@ -129,7 +133,8 @@ struct MQTTPublisher {
         if let saves, saves.needed > saves.started { turn.request(.consumer(.setState(exchanges.stored))) }
     }
 
-    /// Returns the number of the save that will include the latest change; 0 if nothing is saved.
+    /// Returns the number of the save that will include the latest change; 0 if this session does not save its
+    /// exchanges.
     private mutating func requireSave() -> UInt64 {
         guard let started = saves?.started else { return 0 }
         saves?.needed = started + 1

@@ -2,10 +2,11 @@ import Broker
 import DequeModule
 import Model
 
-/// Sends the retained messages for new subscriptions. It reads the next page only after the last one has been sent, so
-/// a slow client uses little memory.
+/// Sends the retained messages for new subscriptions. It reads the next page only after the previous one has been sent,
+/// so a slow client uses little memory.
 struct MQTTRetainedReader {
-    /// The maximum number of subscriptions that wait for their retained messages. One more ends the connection.
+    /// The maximum number of subscriptions that wait for their retained messages. A client that exceeds it is
+    /// disconnected.
     private static let waitingLimit = 10_000
 
     private var waiting = Deque<(subscription: MQTTSubscriptions.Granted, after: TopicName?)>()

@@ -22,7 +22,8 @@ struct MQTTSession {
             throw MQTTFailure(.implementationSpecific, "the stored session cannot be read (\(error)): start clean")
         }
         publisher = MQTTPublisher(exchanges, isLasting: isLasting, context.node.mqtt)
-        // Fan-out stores nothing, and cannot leave out a message that is too large for one client.
+        // The core's fan-out stores no messages for the client, and cannot skip a message that is too large for it. So
+        // only a new, temporary session that accepts packets of any allowed size may use fan-out.
         let takesEveryMessage = turn.encoder.packetLimit >= context.mqttPacketLimit
         subscriptions = MQTTSubscriptions(allowsFanOut: !isLasting && !consumer.isResumed && takesEveryMessage)
         deliveries = MQTTDeliveries(aliasMaximum: handshake.connect.properties.number(.topicAliasMaximum) ?? 0)
@@ -87,7 +88,8 @@ struct MQTTSession {
             if !delivery.tag.isEmpty, !delivery.isRedelivery { retained.dequeued(&turn) }
         case .consumer(.withdrawn): retained.dequeued(&turn)
         case .consumer(.released(let id)): deliveries.release(id, &turn)
-        // MQTT cannot end one subscription. After reconnecting, the client learns from SUBACK what it may still read.
+        // An MQTT server cannot end a single subscription, so close the connection. When the client reconnects and
+        // subscribes again, SUBACK tells it what it may still read.
         case .subscriptionEnded(let name, let refusal) where subscriptions.isFannedOut(name):
             throw MQTTFailure(refusal)
         case .figures(let report):

@@ -3,9 +3,9 @@ import Model
 
 /// Carries out SUBSCRIBE and UNSUBSCRIBE, one packet at a time.
 ///
-/// Plain QoS 0 subscriptions use the core's fan-out, which encodes a message once for all of them. A client may also
-/// ask for a higher QoS, options or a group. From then on, all its new subscriptions go through its consumer, which
-/// prepares each delivery separately.
+/// Plain QoS 0 subscriptions use the core's fan-out, which encodes a message once for all of them. Once a client asks
+/// for a higher QoS, options or a group, all its new subscriptions go through its consumer, which prepares each
+/// delivery separately.
 struct MQTTSubscriptions {
     /// A subscription that has just been granted.
     struct Granted {
@@ -23,7 +23,7 @@ struct MQTTSubscriptions {
         var codes: [UInt8]
         /// The requested subscriptions, by their position in the packet. Refused ones are removed.
         var granted: [Int: Granted] = [:]
-        /// The positions of the filters in the request to the consumer.
+        /// For each filter that was passed to the consumer, its position in the client's packet.
         var ofConsumer: [Int] = []
         var unanswered = 0
         var sentence: String?
@@ -70,7 +70,7 @@ struct MQTTSubscriptions {
         start(change, .subscribe(added), &turn)
     }
 
-    /// - Parameter ids: nil for a filter that no subscription can have.
+    /// - Parameter ids: one entry for each filter in the packet; nil for a filter that cannot be subscribed to.
     mutating func unsubscribe(_ id: UInt16, _ ids: [ConsumerSubscription.ID?], _ turn: inout MQTTTurn) {
         var change = Change(
             answer: .unsuback, id: id, codes: ids.map { _ in MQTTReason.noSubscriptionExisted.rawValue })
@@ -85,7 +85,8 @@ struct MQTTSubscriptions {
         start(change, .unsubscribe(change.ofConsumer.compactMap { ids[$0] }), &turn)
     }
 
-    /// Handles a reply. After the last one, answers the client and returns the subscriptions that it was granted.
+    /// Handles a reply from the core. Once all replies have arrived, answers the client and returns the granted
+    /// subscriptions.
     ///
     /// - Parameter index: the position of the filter; nil for the consumer's reply.
     mutating func answered(_ reply: Reply, at index: Int?, _ turn: inout MQTTTurn) throws(MQTTFailure) -> [Granted] {
@@ -136,7 +137,7 @@ struct MQTTSubscriptions {
     private mutating func refuse(_ position: Int, _ refusal: Refusal) throws(MQTTFailure) {
         let reason = MQTTReason(refusal)
         guard !reason.isTemporary else { throw MQTTFailure(refusal) }
-        // 0x80 is the one failure that the clients of all versions recognize. The Reason String has the details.
+        // 0x80 is the only failure code that the clients of all versions recognize. The Reason String has the details.
         change?.codes[position] = (reason == .quotaExceeded ? reason : .unspecified).rawValue
         change?.granted[position] = nil
         change?.sentence = refusal.sentence

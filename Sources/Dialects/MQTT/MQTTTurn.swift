@@ -1,6 +1,6 @@
 import Broker
 
-/// Collects what the parts of a conversation produce for one input.
+/// Collects the packets, requests and other steps that a conversation produces while it handles one input.
 struct MQTTTurn {
     let encoder: MQTTEncoder
     private var packets: [UInt8] = []
@@ -20,8 +20,8 @@ struct MQTTTurn {
 
     init(_ encoder: MQTTEncoder) { self.encoder = encoder }
 
-    /// The requests come last. The core may answer them at once, and the packets for these answers must not overtake
-    /// this turn's packets.
+    /// The turn's steps, with the requests last. The core may answer them at once, and the packets for these answers
+    /// must not overtake this turn's packets.
     var steps: [DialectStep] {
         var steps: [DialectStep] = packets.isEmpty ? [] : [.sendBinary(packets)]
         steps += controls

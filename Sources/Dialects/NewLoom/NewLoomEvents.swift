@@ -128,7 +128,7 @@ enum NewLoomEvents {
         }
     }
 
-    /// Parses the payload. Accepts deeply nested messages, because all payloads are valid JSON.
+    /// Parses the payload. The depth limit is high, because the payload is already known to be valid JSON.
     private static func content(of message: Message) -> JSONView? {
         try? JSONView(parsing: message.json, depthLimit: 512)
     }

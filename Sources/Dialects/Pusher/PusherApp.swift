@@ -6,7 +6,8 @@ package final class PusherApp: Sendable {
     package let settings: Settings
     /// Encodes messages as the events of this app.
     let encoding: EventEncoding
-    /// The principal of clients that have not signed in. It has no role, so it can only use what it is granted.
+    /// The principal of clients that have not signed in. It has no role, so it can use only the topics that it is
+    /// explicitly granted.
     let anonymous = Principal(user: "", groups: [PusherApp.owner], roles: [])
 
     /// The owner and the group of the topics that apps create.
@@ -25,7 +26,8 @@ package final class PusherApp: Sendable {
         package var webhook: PusherWebhookTarget?
         /// What other Roost users may do with the topics that the app creates, if their roles allow it.
         package var guestRights = PermissionMask.standard.guest
-        /// Whether everybody knows the key and the secret. See ``PusherApp/refusal(given:)``.
+        /// Whether the key and the secret are public, as they are for the development app. See
+        /// ``PusherApp/refusal(given:)``.
         package var isWellKnown = false
 
         package init(id: String, key: String, secret: [UInt8]) {
@@ -35,8 +37,8 @@ package final class PusherApp: Sendable {
             namespace = PusherNamespace(app: id)
         }
 
-        /// The app of a node without authentication. Its id is a number, because Pusher's Python library accepts only
-        /// numeric ids.
+        /// The app that a node provides when it runs without authentication. Its id is a number, because Pusher's
+        /// Python library accepts only numeric ids.
         package static var development: Settings {
             var settings = Settings(id: "1", key: "app-key", secret: Array("app-secret".utf8))
             settings.namespace.publicPrefix = ""
@@ -52,7 +54,7 @@ package final class PusherApp: Sendable {
         package var eventBytes = 10_240
         /// The maximum number of events in a request to `batch_events`.
         package var batchEvents = 10
-        /// The maximum number of client events per second and connection.
+        /// The maximum number of client events that one connection may send per second.
         package var clientEventsPerSecond = 10
         /// The maximum number of users in a presence channel.
         package var presenceMembers = 1_000
@@ -132,7 +134,8 @@ package final class PusherApp: Sendable {
         var defaults = TopicDefaults()
         defaults.owner = Self.owner
         defaults.retention = Retention(seconds: UInt64(PusherCacheSearch.lifetime.components.seconds))
-        // On a system topic, Execute would let users without any role send requests.
+        // On a system topic, guests get at most Peek and Read. The Execute right would let users without any role send
+        // requests.
         let guest = topic.isSystem ? settings.guestRights.intersection([.peek, .read]) : settings.guestRights
         defaults.permission = PermissionMask(guest: guest, owner: .all, group: PermissionMask.standard.group)
         return defaults

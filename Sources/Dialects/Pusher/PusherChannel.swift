@@ -82,18 +82,19 @@ package struct PusherNamespace: Equatable, Sendable {
         return PusherChannel(name: name, kind: .user, topic: try Self.topic(userPrefix + id))
     }
 
-    /// The name of the channel that a topic of this app holds.
+    /// Returns the channel name that corresponds to one of this app's topics.
     func channelName(of topic: TopicName) -> String {
         if let user = user(of: topic) { return PusherChannel.Kind.user.prefix + user }
         return String(topic.unescaped.topicLevels.last ?? "")
     }
 
-    /// The user whose events a topic holds; nil for all other topics.
+    /// If the topic belongs to a user's channel, returns that user's id. Otherwise returns nil.
     func user(of topic: TopicName) -> String? {
         topic.text.utf8.starts(with: userPrefix.utf8) ? topic.unescaped.droppingBytes(of: userPrefix) : nil
     }
 
-    /// The channel that a topic holds; nil if the topic belongs to a user, to another app or to no app.
+    /// Returns the channel that corresponds to a topic; nil if the topic belongs to a user, to another app or to no
+    /// app.
     package func channel(of topic: TopicName) -> PusherChannel? {
         guard topic.text.hasPrefix(publicPrefix) || topic.text.hasPrefix(privatePrefix),
             let channel = try? channel(channelName(of: topic)), channel.topic == topic, channel.kind != .user

@@ -8,14 +8,14 @@ struct PusherClient {
     private let report: @Sendable (PusherWebhookEvent) -> Void
     private var credentials: PusherCredentials
     private var subscriptions: PusherSubscriptions
-    /// The sign-in that waits for the subscription to the user's channel.
+    /// A sign-in that will be confirmed once the subscription to the user's channel is active.
     private var pendingSignIn: PusherCredentials.SignIn?
     /// Collects the watched users who are online at sign-in; nil at all other times.
     private var onlineAtSignIn: [String]?
     /// One webhook event for each client event that the core has not answered yet, in order. The core answers in the
     /// same turn.
     private var unanswered: ArraySlice<PusherWebhookEvent> = []
-    /// When the current second of the rate limit began, and how many client events it has had.
+    /// The rate limit's current one-second window: when it began, and how many client events it has counted.
     private var rate = (start: WallTime(milliseconds: 0), count: 0)
 
     init(app: PusherApp, socket: PusherSocketID, report: @escaping @Sendable (PusherWebhookEvent) -> Void) {

@@ -7,14 +7,15 @@ import Model
 package final class PusherConversation: Dialect {
     private let apps: PusherApps
     private let clock: @Sendable () -> WallTime
-    /// nil if no app has the key.
+    /// The app for the key in the URL; nil if the key is unknown.
     private let app: PusherApp?
     /// The query parameter `protocol`.
     private let version: String?
     /// nil until the connection is established.
     private var client: PusherClient?
 
-    /// These versions have the same frames. They differ in who sends pings, and in how errors are reported.
+    /// The supported protocol versions. They all have the same frames. They differ in who sends pings, and in how
+    /// errors are reported.
     private static let versions = 4...7
     /// How many bytes a message may have in addition to an event's data. A full watchlist needs most of them.
     private static let envelopeLimit = 16_384
@@ -57,7 +58,7 @@ package final class PusherConversation: Dialect {
             steps = [.send(PusherFrames.error(error.message))]
         }
         if case .request = steps.first { return steps }
-        // Messages that need no command count towards the connection's rate limit too.
+        // Send a ping to the core, so that a message that needs no command still counts towards the rate limit.
         steps.append(PusherRequest.silent.step(.ping))
         return steps
     }

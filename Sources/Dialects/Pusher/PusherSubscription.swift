@@ -13,7 +13,7 @@ import Model
 /// So the client gets the confirmation first, then the cached event, and then each later event once.
 struct PusherSubscription {
     let channel: PusherChannel
-    /// nil unless the channel is a presence channel.
+    /// The client's identity as a member; nil unless the channel is a presence channel.
     let identity: MemberIdentity?
     /// Identifies this subscription in replies, so that they are not confused with replies to an earlier subscription
     /// to the same channel.
@@ -21,7 +21,7 @@ struct PusherSubscription {
     private let app: PusherApp
     /// Whether the connection is subscribed already and only needs another confirmation.
     private let isRepeated: Bool
-    /// nil once the subscription is confirmed.
+    /// The state that is needed only during setup; nil once the subscription is confirmed.
     private var setup: Setup? = Setup()
 
     /// A class, so that confirmed subscriptions stay small.
@@ -146,7 +146,8 @@ struct PusherSubscription {
 }
 
 extension PresenceList {
-    /// Each user once, in the order of arrival. Anonymous members from other endpoints are left out.
+    /// The distinct users in the list, in the order in which they joined. Anonymous members from other endpoints are
+    /// left out.
     var pusherMembers: [MemberIdentity] {
         var seen: Set<String> = [""]
         return members.filter { seen.insert($0.entry.user).inserted }

@@ -24,7 +24,7 @@ struct PusherSubscriptions {
             throw .limitReached("a connection may have at most \(limit) channels: unsubscribe from one first")
         }
         let isRepeated = existing != nil && existing?.identity == identity
-        // The confirmation that is still to come answers both requests.
+        // The earlier subscribe is not confirmed yet. Its confirmation will answer this one too.
         if isRepeated, existing?.isConfirmed == false { return [] }
         let steps = isRepeated ? [] : remove(channel.topic)
         lastNumber &+= 1

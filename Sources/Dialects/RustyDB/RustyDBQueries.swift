@@ -1,7 +1,8 @@
 import Broker
 import JSON
 
-/// The running queries of one conversation. Results are streamed in parts, sent as a whole, or collected for a batch.
+/// The running queries of one conversation. Each result is streamed in parts, sent in one message, or held until the
+/// rest of its batch is complete.
 struct RustyDBQueries {
     /// The maximum number of queries in a batch.
     static let batchLimit = 100

@@ -245,7 +245,7 @@ enum RustyDBEvents {
         writer.endObject()
         writer.key("timestamp")
         writer.string(Timestamp.text(item.record.time.wall))
-        // The branch's tail closes the object.
+        // Leave the object open. The branch's tail (see ``BranchForm``) adds the closing brace.
         return writer.bytes
     }
 }

@@ -57,8 +57,8 @@ package final class RustyDBWatchConversation: Dialect {
             // Read one row to check that the topic is a table. The request fails for a stream.
             var rows = Command.History(topic: topic, since: .beginning, limit: 1)
             rows.rowsOnly = true
-            // With a condition, the broker delivers messages as notices instead of shared frames. The conversation can
-            // then add its resume token to each event.
+            // Add a condition on event names. For a subscription with a condition, the broker delivers messages as
+            // notices instead of shared frames. The conversation can then add its resume token to each event.
             let events = [RowEvent.create, .update, .delete].map(\.rawValue)
             return [
                 request("watch-table", .history(rows)),

@@ -51,7 +51,7 @@ enum SQLatteRequests {
         try LiveAttributes(view: data).string("session_id")
     }
 
-    /// Returns `schema`, which the client sends to the translator, or `nil` if it is missing.
+    /// Returns the client's `schema` field, or `nil` if it is missing. The node passes it on to the translator.
     static func schema(_ data: JSONView) throws(Refusal) -> String? {
         try LiveAttributes(view: data).string("schema")
     }

@@ -21,8 +21,8 @@ struct SQLatteQueries {
         let started: WallTime
         /// The first part of the translator's reply. Later parts are ignored.
         var translation: [UInt8]?
-        /// Unsent rows and their approximate size in bytes. At most one chunk is held back for the next part of the
-        /// result.
+        /// Unsent rows and their approximate size in bytes. At most one chunk of rows waits here until the next part of
+        /// the result arrives.
         var buffered: [QueryRow] = []
         var bytes = 0
         var chunks: UInt64 = 0

@@ -9,7 +9,7 @@ struct SQLatteSubscriptions {
     static let scheduleExecuted = "schedule_executed"
     static let queryCompleted = "query_completed"
 
-    /// In the order in which the client subscribed.
+    /// The event types, in the order in which the client subscribed to them.
     private(set) var events: [String] = []
     private var lastNumber: UInt32 = 0
     /// Pending subscription changes: the number of outstanding replies, and the message to send after the last reply.
@@ -19,7 +19,7 @@ struct SQLatteSubscriptions {
 
     var reportsCompletions: Bool { events.contains(Self.queryCompleted) }
 
-    /// A wildcard, so that clients can subscribe before the topic exists.
+    /// The filter for `$schedules`. It is a wildcard, so that clients can subscribe before the topic exists.
     private static let schedules: TopicFilter = {
         guard let filter = try? TopicFilter("$schedules/#") else { preconditionFailure("$schedules/# is a filter") }
         return filter

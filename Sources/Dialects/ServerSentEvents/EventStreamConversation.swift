@@ -126,7 +126,7 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     /// The `id:` line with the current position, and the end of the event.
     private var id: [UInt8] { Array("id: \(positions.text(isWhole: waiting == 0))\n\n".utf8) }
 
-    /// A wildcard, so that clients can subscribe before the topic exists.
+    /// The filter for `$schedules`. It is a wildcard, so that clients can subscribe before the topic exists.
     private static let schedules: TopicFilter = {
         guard let filter = try? TopicFilter("$schedules/#") else { preconditionFailure("$schedules/# is a filter") }
         return filter

@@ -21,7 +21,7 @@ struct EventStreamPositions {
     /// Topics omitted from an id resume this long before the id's time: 60 s.
     static let margin: Duration = .seconds(60)
     static let formatVersion: UInt8 = 1
-    /// The size limit before the base64url encoding, without the header.
+    /// The size limit of an id before base64url encoding, not counting the id's header.
     private static let byteLimit = textLimit / 4 * 3 - 24
 
     private var positions: [Position] = []
@@ -34,13 +34,13 @@ struct EventStreamPositions {
     private var changeCount: UInt64 = 0
     /// The latest timestamp of any message sent so far. Initially, the stream's start time.
     private var time: WallTime
-    /// Whether a topic was left out.
+    /// Whether a topic has been omitted to keep the id within its limits.
     private(set) var isIncomplete = false
 
     private struct Position {
         let topic: TopicName
         var cursor: Cursor
-        /// The value of `changeCount` at the last change.
+        /// The value that `changeCount` had when this position last changed.
         var lastChange: UInt64
     }
 
@@ -61,7 +61,7 @@ struct EventStreamPositions {
     mutating func advance(_ topic: TopicName, _ partition: Partition, to offset: UInt64, at time: WallTime? = nil) {
         if let time { self.time = max(self.time, time) }
         change(topic) { position in
-            // The previous generations have ended and need no position.
+            // Drop the offsets of the topic's earlier generations, because those generations have ended.
             if position.offsets.keys.contains(where: { $0.generation < partition.generation }) {
                 position = position.generations { $0 >= partition.generation }
             }

@@ -102,8 +102,8 @@ extension Log {
     ) {
         segments[number].add(record, sequence: sequence)
         vector.advance(record.origin, record.slot, to: record.position)
-        // This node accepted the record, so it had the origin's system records up to `record.seen`. Count them as
-        // received, even if some have been damaged since.
+        // This node could accept the record only after receiving the origin's system records up to `record.seen`. Count
+        // them as received, even if some have been damaged since.
         if record.position > 0 { vector.advance(record.origin, .system, to: record.seen) }
         epochs.observe(record.origin, at: record.time)
         switch record.body {

@@ -24,7 +24,7 @@ extension Log {
         checkpoint.lastSequence = appendedThrough
         checkpoint.durable = durable
         for key in topics.keys.sorted(by: { ($0.name, $0.generation) < ($1.name, $1.generation) }) {
-            // Skip memory topics. A ring buffer alone does not identify them: a disk topic also has one if two nodes
+            // Skip memory topics. Check the registry too, because a disk topic also has a ring buffer if two nodes
             // created the topic with different durability.
             guard let topic = topics[key], topic.ring == nil || registry.topic(key.name)?.durability == .disk else {
                 continue

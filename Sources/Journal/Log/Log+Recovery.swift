@@ -27,7 +27,7 @@ struct Recovery {
     var holeAfter: UInt64?
     /// The local sequence of the last record that was read from a segment.
     var readThrough: UInt64 = 0
-    /// Segments that should exist but have no file, by first sequence.
+    /// The first local sequence of each segment whose file is missing.
     var missing: Set<UInt64> = []
     /// Why a record could not be decoded although its checksum was right.
     var refusal: FormatError?

@@ -34,7 +34,7 @@ extension Log {
         return ticket.map(ScanOutcome.needsDisk) ?? .chunk(chunk)
     }
 
-    /// Returns a part of a segment, or nil to end the chunk.
+    /// A function that reads a part of a segment. If it returns nil, the chunk ends there.
     private typealias StepSource = (Segment, _ position: Int, _ length: Int) throws(StorageError) -> SegmentStep?
 
     private mutating func chunk(for scan: JournalRead, from source: StepSource) throws(StorageError) -> JournalChunk {
@@ -160,7 +160,7 @@ extension Log {
         guard progress.positions[index] < position else { return true }
         let run = AbsentRun(origin: origin, slot: slot, from: progress.positions[index] + 1, to: position)
         if let recoverable = repairs.firstRecoverable(origin, slot, from: run.from, to: run.to) {
-            // The next scan must start where the repaired records will be.
+            // Move the next scan back to the local sequence where the repaired records will be inserted.
             progress.chunk.next = min(progress.chunk.next, recoverable)
             progress.chunk.isHeldUp = true
             return false

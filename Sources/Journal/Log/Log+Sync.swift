@@ -12,7 +12,7 @@ package struct SyncTicket: Sendable {
     package func perform(on storage: any Storage) throws(StorageError) {
         if directory { try storage.syncDirectory() }
         for file in files {
-            // A missing file was fully synced before and has been deleted since.
+            // Ignore a missing file. It was fully synced before it was deleted.
             do { try storage.sync(file) } catch StorageError.missing {}
         }
     }

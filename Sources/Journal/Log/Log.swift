@@ -26,7 +26,7 @@ package struct Log: Sendable {
     var compaction = CompactionProgress()
     /// Known damage, and the records received to repair it.
     var repairs = Repairs()
-    /// The progress of the scrub.
+    /// The progress of the scrub, which reads the segments in the background to find damage.
     var scrubbing = Scrubbing()
     /// Disk space set aside for when the disk is full.
     var reserve: DiskReserve

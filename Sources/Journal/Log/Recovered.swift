@@ -14,7 +14,7 @@ package struct Recovered: Sendable {
     package var recent: [RecentMessage] = []
     /// The newest version of every row, by table and key.
     package var rows: [TopicGeneration: [String: RowHead]] = [:]
-    /// Damaged parts of the log that had been durable. Their records cannot be served.
+    /// Parts of the log that were damaged after they had been synced. Their records cannot be read.
     package var holes: [LogHole] = []
     /// The unfinished write that was cut off the end of the log. It starts at the first damaged batch after the last
     /// known sync.

@@ -108,7 +108,7 @@ extension Recovery {
                 }
                 indexPending(&pending, in: number)
                 addHole(range, in: number)
-                // If the damage extends past the durable location, the log ends there.
+                // If the damage extends past the durable location, truncate the log at that location.
                 if range.upperBound == end, !isDurable(firstSequence, end - 1) {
                     return endLog(at: max(durable.length, start), of: end, pending: &pending, in: number)
                 }

@@ -25,7 +25,8 @@ package struct Segment: Sendable {
     var holes: [Range<Int>] = []
     /// Whether the segment was rewritten. Its header then contains its length.
     var isRewritten = false
-    /// How often this process has replaced the file. A read on another thread is valid only for one revision.
+    /// How many times this process has replaced the file. If this number changes while another thread reads the file,
+    /// the result of that read is invalid.
     var revision = 0
 
     static let markInterval = 64 << 10

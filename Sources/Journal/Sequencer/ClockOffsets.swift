@@ -6,7 +6,8 @@ import Model
 /// all messages from other nodes would seem an hour old. The offsets correct this.
 struct ClockOffsets: Sendable {
     private let own: Origin
-    /// In milliseconds, for each node that has reported its clock; negative if this node's clock is behind.
+    /// The offset in milliseconds for each node that has reported its clock. It is negative if this node's clock is
+    /// behind.
     private var offsets: [NodeID: Int64] = [:]
 
     init(own: Origin) {

@@ -17,8 +17,8 @@ struct RowHeads: Sendable {
     struct Change {
         let version: RowVersion
         let event: RowEvent
-        /// The value of the row being deleted. It is nil for other changes, and if the row has changed since the value
-        /// was read.
+        /// The value of the row being deleted. It is nil if the change is not a deletion, or if the row has changed
+        /// since the value was read.
         var formerPayload: [UInt8]?
     }
 

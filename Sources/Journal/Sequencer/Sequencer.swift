@@ -51,7 +51,8 @@ package struct Sequencer: Sendable {
     /// The number of message ids that are remembered to recognize duplicates.
     package var recentCount: Int { recent.count }
 
-    /// The effective duplicate window. It is shorter than configured if more ids arrive than the cache can hold.
+    /// The effective duplicate window. It is shorter than the configured window if more ids arrive than the cache can
+    /// hold.
     package var recentWindow: Duration { recent.window(at: clock.last) }
 
     /// The last offsets of a topic's current generation; empty for an unknown topic.
@@ -97,7 +98,8 @@ package struct Sequencer: Sendable {
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
         if topic.kind == .table {
-            // Consumers have their own limit. A user who fills a table must not lock out everybody's sessions.
+            // The row limit does not apply to `$consumers`, which has its own limit. Otherwise, a user who fills a
+            // table could block the sessions of all other users.
             let capacity = draft.topic == TopicName.consumers ? Int.max : rowLimit
             switch rows.version(of: draft, in: topicGeneration, isRepeat: known != nil, capacity: capacity) {
             case .failure(let refusal): return .failure(refusal)
@@ -134,7 +136,7 @@ package struct Sequencer: Sendable {
         guard let known = recent.find(key, arrivedNear: time) else { return nil }
         if known.time > time {
             // The original is dated in the future. If the draft needs its own record, treat it as a new message. A copy
-            // would inherit the future time, and this node's clock would jump there after a restart.
+            // would inherit the future time, and this node's clock would jump to that time after a restart.
             return draft.needsOwnRecord ? nil : known
         }
         let written = clockOffsets.localTime(of: known.time, from: known.partition.origin)
@@ -389,10 +391,10 @@ package struct Sequencer: Sendable {
     /// Whether a peer's message is delivered on this node.
     private enum Visibility {
         case shown
-        /// It is expired, belongs to another generation, or is a duplicate of an earlier message.
+        /// The message has expired, belongs to another generation, or is a duplicate of an earlier message.
         case hidden
-        /// It is a duplicate with an earlier timestamp than the copy that arrived first. Subscribers skip it; queue
-        /// groups do not.
+        /// The message is a duplicate with an earlier timestamp than the copy that arrived first. Subscribers skip it;
+        /// queue groups receive it.
         case earlierCopy
     }
 

@@ -34,8 +34,8 @@ package struct SequencerStart: Sendable {
     /// Estimated arrival times of the recent messages.
     ///
     /// Messages from before this epoch count as arriving at startup, because their age is unknown until the peers
-    /// report their clocks. Each time is capped at that of the next message, which corrects timestamps that are wrongly
-    /// in the future.
+    /// report their clocks. No estimate is later than the estimate for the next message. This corrects timestamps that
+    /// are wrongly in the future.
     var arrivals: [HybridTime] {
         let began = HybridTime(milliseconds: UInt64(clamping: origin.epoch.start.milliseconds))
         var arrivals = recent.map { max($0.time, began) }
@@ -76,8 +76,8 @@ package struct SequencerSettings: Sendable {
     package var window: Duration = .seconds(300)
     /// The maximum number of message ids to remember. The oldest are dropped first.
     package var capacity = 1_000_000
-    /// The maximum number of table rows on this node, including deleted ones. Above this limit no rows can be created
-    /// here, except in `$consumers`.
+    /// The maximum number of table rows on this node, including deleted ones. At the limit, this node refuses to create
+    /// rows, except in `$consumers`.
     package var rows = 1_000_000
 
     package init() {}

@@ -9,11 +9,11 @@ package struct Principal: Equatable, Sendable {
     package let narrowing: TopicNarrowing?
     /// When the token expires; nil for never.
     package var expiry: WallTime?
-    /// Rights on single topics, for example from a signed subscription. They apply whatever the roles and the `topics`
-    /// claim allow. The topic's permission mask must still allow the action.
+    /// Rights on individual topics, for example from a signed subscription. They apply regardless of the roles and the
+    /// `topics` claim. The topic's permission mask must still allow the action.
     package var grants: [TopicName: TopicRights] = [:]
-    /// Rights on all streams that are open to guests, for protocols that check each command against their own rules.
-    /// They do not apply to system topics, tables or requests to responders.
+    /// Rights on all streams that are open to guests. These rights are for protocols that check each command against
+    /// their own rules. The rights do not apply to system topics, tables or requests to responders.
     package var delegatedRights: TopicRights = []
 
     package init(

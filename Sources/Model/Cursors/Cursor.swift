@@ -86,7 +86,7 @@ extension Cursor {
         completeRuns[lineage] = max(completeRuns[lineage] ?? partition.origin.epoch, partition.origin.epoch)
     }
 
-    /// Whether the partition is covered by a completely read run.
+    /// Whether a summary entry marks the partition as completely read.
     package func isComplete(_ partition: Partition) -> Bool {
         guard !completeRuns.isEmpty, let last = completeRuns[Lineage(partition)] else { return false }
         return partition.origin.epoch <= last

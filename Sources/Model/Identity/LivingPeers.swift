@@ -16,11 +16,11 @@ package struct LivingPeers: Equatable, Sendable {
 
 /// Tracks how far the records of ended runs have been replicated. An ended run writes no new records.
 package struct EndedRuns: Equatable, Sendable {
-    /// For each node, the latest epoch through which its ended runs are fully replicated. Every cluster member has all
-    /// records of these runs.
+    /// For each node, the epoch of its newest fully replicated run. Every member has all records of this ended run and
+    /// of the node's earlier runs.
     package var complete: [NodeID: Epoch]
-    /// Like ``complete``, but ignores unreachable members. Through this epoch, this node has the same records as every
-    /// member that it can reach.
+    /// Like ``complete``, but ignores unreachable members. For the runs up to this epoch, this node has the same
+    /// records as every member that it can reach.
     package var level: [NodeID: Epoch]
     /// An event loop must have delivered everything up to this local sequence number before it may use these values.
     package var through: UInt64

@@ -4,7 +4,7 @@
 package struct SessionName: Equatable, Sendable {
     /// 56 random bits that the event loop chose at startup.
     package let prefix: UInt64
-    /// Counts the sessions of the event loop.
+    /// The session's serial number within its event loop.
     package let number: UInt64
 
     package static let prefixes: Range<UInt64> = 0..<1 << 56

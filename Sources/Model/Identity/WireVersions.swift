@@ -21,7 +21,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let spoken = WireVersions(2...9)
     /// The first version with presence.
     package static let presence: UInt8 = 3
-    /// The first version in which presence includes the counted subscriptions of topics.
+    /// The first version in which presence includes the subscriber counts of topics.
     package static let occupancy: UInt8 = 9
     /// The first version in which a registry can contain removed members.
     package static let departures: UInt8 = 3

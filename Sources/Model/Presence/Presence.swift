@@ -25,13 +25,15 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         case member = 0
         /// The user is typing.
         case typing = 1
-        /// The connection answers requests in the topic. Only nodes use the entry's state.
+        /// The connection answers requests in the topic. The entry's state is internal data for the nodes.
         case responder = 2
-        /// The connection is a member of one of the topic's queue groups. Only nodes use the entry's state.
+        /// The connection is a member of one of the topic's queue groups. The entry's state is internal data for the
+        /// nodes.
         case groupMember = 3
-        /// An event loop has counted subscriptions to the topic. The key names the loop instead of a connection.
+        /// The entry holds one event loop's subscriber count for the topic. The key names the loop instead of a
+        /// connection.
         case subscribers = 4
-        /// The connection's consumer is a member of a consumer group. Only nodes use the entry's state.
+        /// The connection's consumer is a member of a consumer group. The entry's state is internal data for the nodes.
         case sharingConsumer = 20
 
         /// The lowest protocol version that supports this kind.
@@ -57,7 +59,7 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
 
 /// The data of a presence entry.
 package struct PresenceEntry: Equatable, Sendable {
-    /// Empty for an anonymous user.
+    /// The user's name; empty for an anonymous user.
     package let user: String
     package let since: WallTime
     /// For a topic member: the state that the client set, as one JSON value; empty for none. For a responder or a group
@@ -104,7 +106,7 @@ package struct PresenceEvent: Equatable, Sendable {
     /// The number of entries of this kind in the topic on all nodes, after the change. For the kind
     /// ``PresenceScope/Kind/subscribers``, the number of subscriptions.
     package let count: Int
-    /// Whether the topic had no member with the entry's user before, on any node.
+    /// Whether this is the user's first connection in the topic, counting all nodes.
     package let isNewUser: Bool
     /// The user whose last connection has left the topic; nil if there is none.
     package let departedUser: String?
@@ -132,13 +134,15 @@ package struct PresenceEvent: Equatable, Sendable {
 
 /// The connections present in a topic, across all nodes.
 package struct PresenceList: Equatable, Sendable {
-    /// Sorted by arrival time, node and connection. Empty if there are more than the requested limit.
+    /// The members, sorted by arrival time, node and connection. The list is empty if their number exceeds the
+    /// requested limit.
     package let members: [Member]
     /// The number of members.
     package let count: Int
     /// The number of different users among the members.
     package let userCount: Int
-    /// The number of counted subscriptions to the topic, with or without presence.
+    /// The sum of the subscriber counts that the event loops announce for the topic. A subscriber can count without
+    /// being present.
     package let subscribers: Int
 
     package struct Member: Equatable, Sendable {

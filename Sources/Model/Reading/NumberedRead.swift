@@ -18,7 +18,7 @@ package struct Bookmark: Equatable, Sendable {
 /// A read that returns messages in this node's order, with their numbers. See ``Bookmark``.
 package struct NumberedRead: Sendable {
     package let start: Start
-    /// Whether to return the messages just before the start. They are still in ascending order.
+    /// Whether to return the messages just before the start. The messages are in ascending order in either case.
     package let isBackward: Bool
     /// The read waits until this node has appended everything up to this local sequence number.
     package var through: UInt64
@@ -30,8 +30,8 @@ package struct NumberedRead: Sendable {
         case cursor(Cursor)
         /// After the message with this number.
         case number(UInt64)
-        /// After the message that an earlier run of this node gave this number. The `current` run started after the
-        /// local sequence number `restart`.
+        /// After the message that had this number in an earlier run of this node, identified by the epoch. The
+        /// `current` run started after the local sequence number `restart`.
         case formerNumber(UInt64, Epoch, current: Origin, restart: UInt64)
         /// After a message that was just published.
         case message(Receipt)

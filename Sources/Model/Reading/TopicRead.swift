@@ -12,10 +12,12 @@ package struct TopicRead: Sendable {
     package let isForGroup: Bool
     /// Whether the answer may wait a few seconds for damaged records to be repaired.
     package let waitsForRepairs: Bool
-    /// For `following`: the only partition to read; nil for all. The page then includes messages that duplicate those
-    /// of other partitions, so that a reader can fetch the very copy that it has delivered on another node.
+    /// For `following`: the only partition to read; nil for all. If a partition is set, the page also includes messages
+    /// that have duplicates in other partitions. A reader can then fetch the same copy that it delivered on another
+    /// node.
     package let partition: Partition?
-    /// Set to ask for ``TopicPage/numbers``: the last offsets of all partitions that the reader's event loop has known.
+    /// The last offsets of all partitions that the reader's event loop has ever seen. Set this property to request
+    /// ``TopicPage/numbers``.
     package var numberedHeads: Cursor?
 
     /// What to read, and in which order.
@@ -112,10 +114,10 @@ package struct TopicPage: Sendable {
     package var reached: UInt64
     /// Whether there are more matching messages.
     package var more: Bool
-    /// The number of each message by its local sequence, if the read asked for numbers. See ``Bookmark``.
+    /// Maps each message's local sequence to its message number, if the read asked for numbers. See ``Bookmark``.
     package var numbers: [UInt64: UInt64] = [:]
-    /// For `numbered`: the number of the newest message, or of the published message at which the read started. nil if
-    /// the start is unknown.
+    /// For `numbered`: the number of the topic's newest message. If the start is `.message`, this is that message's
+    /// number instead. It is nil if the start is unknown.
     package var number: UInt64?
 
     package init(

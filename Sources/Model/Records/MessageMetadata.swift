@@ -26,7 +26,7 @@ package struct MessageHeader: Equatable, Sendable {
 /// The fields that a plain JSON message does not need. They are a separate object to keep plain messages small.
 package final class MessageMetadata: Equatable, Sendable {
     package let contentType: ContentType
-    /// In the publisher's order. A name may occur more than once.
+    /// The headers, in the order in which the publisher sent them. A name may occur more than once.
     package let headers: [MessageHeader]
     /// The id of a session that does not receive the message, on any node; nil if all subscribers receive it.
     package let excludedSession: String?

@@ -4,7 +4,7 @@ package final class Record: Sendable {
     package let slot: Slot
     /// The record's number in its journal, from 1. It is 0 for memory topic messages and for records from a snapshot.
     package let position: UInt64
-    /// Strictly increasing for each origin.
+    /// The record's timestamp. The timestamps of one origin strictly increase.
     package let time: HybridTime
     /// The last position in the origin's `system` journal when this record was written. A receiver must apply that
     /// journal up to this position before it applies this record.

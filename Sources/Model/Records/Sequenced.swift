@@ -11,7 +11,7 @@ package struct Sequenced: Sendable {
     /// old version of a row.
     package let isSilent: Bool
     /// Whether this duplicate has an earlier timestamp than the copy that arrived first. Subscribers skip it; queue
-    /// groups do not.
+    /// groups receive it.
     ///
     /// Groups use the earliest copy, so that all nodes agree on which node dispatches the message.
     package let isEarlierCopy: Bool
@@ -126,7 +126,7 @@ package struct Receipt: Equatable, Sendable {
     /// The local sequence number that acknowledgements wait for; 0 if the message is a duplicate that is already
     /// durable.
     package let sequence: UInt64
-    /// Whether the message is a duplicate, so that nothing was written.
+    /// Whether the message is a duplicate. If so, the partition, offset and time are those of the original.
     package let isRepeat: Bool
 
     package init(partition: Partition, offset: UInt64, time: HybridTime, sequence: UInt64, isRepeat: Bool) {

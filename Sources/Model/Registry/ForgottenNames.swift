@@ -23,7 +23,7 @@ package struct TopicFingerprint: Hashable, Comparable, Sendable {
 package enum PurgeRecord: Hashable, Sendable {
     /// Starts the purge: all nodes forget the names of deleted topics, both past and future.
     case begun
-    /// A deleted topic whose name is forgotten, with its last deleted generation. Only snapshots contain this.
+    /// A deleted topic whose name is forgotten, with its last deleted generation. Only snapshots contain this record.
     case forgotten(TopicFingerprint, generation: UInt32)
 }
 
@@ -37,7 +37,8 @@ struct ForgottenNames: Equatable, Sendable {
         var fingerprint: TopicFingerprint { TopicFingerprint(high: high, low: low) }
     }
 
-    /// Sorted lists, selected by the first bits of the fingerprint. The lists are short, so insertions are cheap.
+    /// The items, in sorted lists. The first bits of a fingerprint select its list. The lists are short, so insertions
+    /// are cheap.
     private var buckets: [[Item]] = Array(repeating: [], count: bucketCount)
     private static let bucketCount = 1_024
     private(set) var count = 0

@@ -33,7 +33,8 @@ package struct RowReaders: Equatable, Sendable {
     }
 }
 
-/// Who could read earlier versions of a row. When they lose access, their copy of the row must be deleted.
+/// Who could read earlier versions of a row. When one of these readers loses access, that reader's copy of the row must
+/// be deleted.
 package enum FormerReaders: Equatable, Sendable {
     case nobody
     case some(RowReaders)

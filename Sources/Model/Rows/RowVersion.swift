@@ -92,7 +92,8 @@ package struct RowDraft: Sendable {
     package let readers: Readers
     /// The rights to create, update and delete rows, from the table's permission mask.
     package let rights: PermissionMask.Rights
-    /// The publisher, who may change only rows that it can read. nil skips this check, as for admins.
+    /// The publisher, who may change only rows that it can read. If it is nil, for example for an admin, this check is
+    /// skipped.
     package let writer: Principal?
     /// For a deletion: the row's current value. Subscribers receive it with the deletion.
     package var former: FormerRow?

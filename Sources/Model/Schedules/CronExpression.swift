@@ -13,7 +13,8 @@ package struct CronExpression: Equatable, Sendable {
     private let days: UInt64
     private let months: UInt64
     private let weekdays: UInt64
-    /// Whether a day must match both day fields instead of either. True if one of them starts with `*`.
+    /// Whether a day must match both the day of the month and the day of the week. This is the case if either field
+    /// starts with `*`. Otherwise, one match is enough.
     private let needsBothDays: Bool
 
     /// The maximum length of an expression, in bytes.

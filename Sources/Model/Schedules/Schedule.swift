@@ -1,6 +1,6 @@
 /// An action that runs at certain times. Any node of the cluster can run it.
 package struct Schedule: Equatable, Sendable {
-    /// Unique in the cluster.
+    /// The schedule's id, unique in the cluster.
     package let id: String
     package let name: String
     package let timing: Timing
@@ -97,9 +97,10 @@ package enum ScheduleChange: Equatable, Sendable {
     }
 }
 
-/// Everything known about one schedule id. A removal always wins. Of two creations, the earliest wins.
+/// Everything known about one schedule id. A removal always overrides a creation. If the id was created twice, the
+/// earlier creation wins.
 package struct ScheduleEntry: Equatable, Sendable {
-    /// nil if the schedule was removed.
+    /// The schedule; nil if it was removed.
     package private(set) var schedule: Schedule?
     /// The stamp of the creation, or of the earliest removal.
     package private(set) var stamp: Stamp
@@ -112,7 +113,7 @@ package struct ScheduleEntry: Equatable, Sendable {
         user = schedule?.creator.user
     }
 
-    /// Ignores `user`, because nodes may know different things about a removed schedule's creator.
+    /// Ignores `user`, because a node that has received only the removal does not know the creator.
     package static func == (left: ScheduleEntry, right: ScheduleEntry) -> Bool {
         (left.schedule, left.stamp) == (right.schedule, right.stamp)
     }

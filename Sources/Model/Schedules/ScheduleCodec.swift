@@ -86,7 +86,7 @@ extension Schedule {
 }
 
 extension Principal {
-    /// Encodes everything except the expiry.
+    /// Encodes everything except the expiry, the grants, the delegated rights and the `consume` filters.
     fileprivate func encode(into writer: inout ByteWriter) {
         writer.string(user)
         for names in [groups, roles] {

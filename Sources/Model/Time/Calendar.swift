@@ -2,7 +2,7 @@
 ///
 /// The system's clock can jump: an operator sets it, a time server is wrong, or a virtual machine is moved. If the node
 /// followed a wrong jump at once, messages would expire and be deleted for good. So it accepts a jump only after some
-/// time. Until then it continues from the old time with a monotonic clock.
+/// time. Until then, it ignores the jump and uses a monotonic clock to advance the time.
 package struct Calendar: Sendable {
     /// The calendar follows the system clock immediately if the two differ by less than this tolerance: 1 s. This is
     /// well above the 128 ms that a time server corrects in one step (RFC 5905 §11.2).

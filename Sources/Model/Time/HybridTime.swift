@@ -26,7 +26,8 @@ package struct HybridTime: Hashable, Comparable, Sendable {
     package static func < (left: HybridTime, right: HybridTime) -> Bool { left.rawValue < right.rawValue }
 }
 
-/// Creates timestamps that strictly increase and follow both wall time and the timestamps of peers.
+/// Creates strictly increasing timestamps. The clock advances with wall time, and also when a peer sends a later
+/// timestamp.
 package struct HybridClock: Sendable {
     /// How far a peer's record can move this clock ahead of wall time.
     package static let maximumDrag: Duration = .milliseconds(500)

@@ -1,12 +1,12 @@
 /// A token bucket rate limiter. It refills at a constant rate up to `burst` tokens, and each action takes one token.
 package struct TokenBucket: Sendable {
-    /// The highest burst and rate.
+    /// The maximum value of `burst` and of `perSecond`.
     package static let largest = 1_000_000_000
 
     private let perSecond: Int64
     /// The capacity in billionths of a token, so that nothing is lost by rounding.
     private let full: Int64
-    /// The current level in the same unit. Negative while tokens are owed.
+    /// The tokens in the bucket, in billionths of a token. The value is negative while the bucket is in debt.
     private var level: Int64
     private var counted: MonotonicTime
 
@@ -28,7 +28,7 @@ package struct TokenBucket: Sendable {
         return true
     }
 
-    /// Takes a token even if there is none, which creates a debt. Returns false if there is a debt afterwards.
+    /// Takes a token. If the bucket has none, it goes into debt and this method returns false.
     package mutating func charge(at now: MonotonicTime) -> Bool {
         fill(at: now)
         level = max(level - Self.token, -Self.deepestDebt)

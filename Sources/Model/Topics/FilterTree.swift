@@ -57,7 +57,8 @@ package struct FilterTree<Value> {
 
     /// The filters that start with the same levels.
     fileprivate struct Node {
-        /// Filters that end at this tree node. Until the node splits, it also holds the longer filters.
+        /// Filters that end at this tree node. A leaf also holds filters that have further levels. When it exceeds
+        /// `bucketSize`, these move to child nodes.
         var filters: [TopicFilter: Value] = [:]
         var children: [Substring: Node] = [:]
 

@@ -77,8 +77,8 @@ package struct Retention: Equatable, Sendable {
     package static let unlimited = Retention()
 }
 
-/// Daptin's permission bits: guest 0–6, owner 7–13, group 14–20. Each group of bits is Peek, Read, Create, Update,
-/// Delete, Execute, Refer.
+/// A topic's permissions, in Daptin's format. Bits 0–6 apply to guests, 7–13 to the owner and 14–20 to the group. From
+/// lowest to highest, the seven bits mean Peek, Read, Create, Update, Delete, Execute, Refer.
 package struct PermissionMask: Equatable, Sendable {
     package let rawValue: UInt32
 

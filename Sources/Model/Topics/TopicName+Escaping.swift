@@ -2,9 +2,9 @@
 extension TopicName {
     /// Creates the topic name for a channel or topic of another protocol.
     ///
-    /// Forbidden characters are percent-encoded: `a,b` becomes `a%2Cb`. So are the non-ASCII characters of a level that
-    /// is not in Unicode's normal form C. A result of more than 255 bytes is cut, and ends with a hash of the whole
-    /// name.
+    /// Forbidden characters are percent-encoded: `a,b` becomes `a%2Cb`. If a level is not in Unicode's normal form C,
+    /// its non-ASCII characters are percent-encoded too. A result of more than 255 bytes is cut, and ends with a hash
+    /// of the whole name.
     ///
     /// - Throws: ``TopicNameError/empty`` for an empty name.
     package init(escaping name: String) throws(TopicNameError) {
@@ -12,7 +12,7 @@ extension TopicName {
             try self.init(name)
             return
         }
-        // Escaping never shortens a name, so the result cannot include more than this prefix.
+        // Escape only the start of a long name. Escaping never shortens text, so the rest would be cut off anyway.
         let start = String(String.UnicodeScalarView(name.unicodeScalars.prefix(Self.maximumLength + 1)))
         var text = start.topicLevels.map { Self.escape(level: String($0)) }.joined(separator: "/")
         if text.utf8.count > Self.maximumLength {
@@ -36,7 +36,8 @@ extension TopicName {
                 bytes.append(byte)
             }
         }
-        // A topic that only looks escaped keeps its name, so that it cannot pose as another topic.
+        // Use the decoded name only if escaping it gives this topic again. Otherwise, a name that merely looks escaped
+        // could pose as another topic.
         guard let name = String(validating: bytes, as: UTF8.self), (try? TopicName(escaping: name)) == self else {
             return text
         }

@@ -100,7 +100,7 @@ extension String {
 /// with `$`.
 package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let text: String
-    /// Empty if the filter has no wildcard.
+    /// The filter's levels; empty if the filter has no wildcard.
     let levels: [Substring]
 
     package init(_ text: String) throws(TopicNameError) {

@@ -30,7 +30,7 @@ package enum Effect: Sendable {
     case reply(CallID, JSONValue)
     /// Deliver something to a subscription.
     case tell(FollowerID, Delivery)
-    /// Call a responder with a request, and the number of the connection on which it arrived.
+    /// Pass a request to a responder. `connection` is the number of the connection that delivered the request.
     case respond(FollowerID, JSONView, connection: Int)
     /// Notify the client's observers.
     case notify(Notice)
@@ -57,6 +57,6 @@ package enum Movement: Sendable {
     /// The position is reset to these offsets, which may be lower. This happens if a node is missing some versions of a
     /// table's rows. The node resends those versions once it has them.
     case replaced(topic: String, Offsets)
-    /// The positions in these partitions are removed.
+    /// The subscription forgets its offsets in these partitions.
     case forgotten(topic: String, partitions: [String])
 }

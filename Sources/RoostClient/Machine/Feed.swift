@@ -8,10 +8,10 @@ struct Feed {
     let group: String?
     var followers: [FollowerID] = []
     var members = Members()
-    /// Whether a request about the feed is in flight.
+    /// Whether a ``FeedRequest`` for this feed is in flight.
     var isBusy = false
-    /// The encoded attributes of the last `subscribe`, used to detect changed options; `nil` if the node has no
-    /// subscription.
+    /// The encoded attributes of the last `subscribe`. They show whether the options have changed since then. `nil` if
+    /// the feed is not subscribed on the node.
     var plan: [UInt8]?
     /// Whether a resume has failed and will be retried.
     var isWaiting = false
@@ -22,7 +22,7 @@ struct Feed {
     var isEnding = false
 }
 
-/// A request about a feed.
+/// A request that subscribes a feed on the node, or looks up the current position of its topic.
 struct FeedRequest {
     enum Purpose {
         /// A follower's first subscribe. `isShared` is true if other followers may receive the same messages.

@@ -99,8 +99,8 @@ struct Follower {
         case new(gap: Gap?, isWanted: Bool)
     }
 
-    /// Checks an event, and advances the position past it. `copies` is shared by all of the client's subscriptions, and
-    /// keeps its entries after a subscription ends.
+    /// Checks an event, and advances the position past it. `copies` records the recent messages of all of the client's
+    /// subscriptions, including subscriptions that have ended.
     mutating func accept(_ event: Event, _ copies: inout RecentMessages<Copies>) -> Verdict {
         if event.revision != nil {
             // For rows, the node decides which version is current, so offsets are not compared.
@@ -130,7 +130,8 @@ struct Follower {
         if let earlier = recent[digest], time.isNear(earlier) { return true }
         var known = copies[digest] ?? Copies(time: time)
         if !time.isNear(known.time) { known = Copies(time: time) }
-        // If the start cursor covers another copy, the caller already received the message in an earlier subscription.
+        // If another copy is at or before the caller's `since` cursor, the caller already received the message in an
+        // earlier subscription.
         let start = start[event.topic] ?? [:]
         if known.cursors.contains(where: { $0.value <= start.offset(of: $0.key) }) { return true }
         known.cursors[event.partition] = event.offset

@@ -8,12 +8,12 @@ import JSON
 package struct Machine {
     /// An event that the machine reacts to.
     package enum Input: Sendable {
-        // Inputs from the caller.
-        /// Replaces the addresses. The current connection stays open.
+        // Replaces the addresses of the nodes. The current connection stays open.
         case useNodes([NodeURL])
         /// Enqueues a request.
         case request(CallID, method: String, attributes: JSONValue, RequestOptions)
-        /// Enqueues an ack or a reply. Its id is valid only on this connection, so it is never sent on another one.
+        /// Enqueues an ack or a reply. It is sent only on `connection`, because the id that it refers to is valid only
+        /// there.
         case answer(CallID, method: String, attributes: JSONValue, connection: Int)
         case subscribe(CallID, FollowerID, topic: String, SubscriptionOptions)
         case unsubscribe(FollowerID)
@@ -30,9 +30,8 @@ package struct Machine {
         case canRenewToken(Bool)
         case close
 
-        // Inputs from the socket.
-        /// The token has arrived, and the connection is being opened. The timeout starts only now, because a login may
-        /// take a long time.
+        // The driver has fetched the token and is opening the socket. The connect timeout starts only now, because
+        // fetching the token may involve a slow login.
         case dialing
         case opened(token: String?)
         case received([UInt8])
@@ -81,7 +80,7 @@ package struct Machine {
     private static let discoveredLimit = Duration.seconds(2)
     /// The client sends a ping after this much silence, and disconnects if the silence lasts twice as long.
     private static let silenceLimit = Duration.seconds(15)
-    /// A connection that lasts this long resets the retry delay to its minimum.
+    /// Once a connection has lasted this long, the retry delay starts again from its minimum.
     private static let stable = Duration.seconds(5)
     /// The minimum time between token renewals. Without it, a short-lived token would trigger an expiry warning as soon
     /// as it is sent, and the client would renew in a loop.
@@ -383,7 +382,7 @@ package struct Machine {
         }
     }
 
-    /// Returns the session's data after the token was accepted.
+    /// Returns the session's data, updated with the fields that the node sent when it accepted the token.
     private static func merge(_ session: JSONView, _ changes: JSONView?) -> JSONView {
         let changes = changes?.members() ?? []
         let kept = session.members().filter { member in

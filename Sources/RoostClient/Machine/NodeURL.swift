@@ -73,7 +73,7 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
         return (String(host), port)
     }
 
-    /// The value of the header `Host`. The default port is left out.
+    /// The value of the `Host` header. The default port is left out.
     var authority: String {
         let host = host.contains(":") ? "[\(host)]" : host
         return port == Self.defaultPort(isSecure) ? host : "\(host):\(port)"
@@ -96,7 +96,8 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
             let reach = Reach(url.host)
             return reach == .anywhere || reach == Reach(host) ? url : nil
         }
-        // If the client uses a private address that no member has, assume a load balancer and do not bypass it.
+        // If the client connected to a private address that belongs to no member, assume that it is a load balancer.
+        // Return no URLs, so that the client keeps using it.
         return Reach(host) == .network && !urls.contains { $0.authority == authority } ? [] : urls
     }
 

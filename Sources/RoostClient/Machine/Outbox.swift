@@ -80,7 +80,7 @@ struct Outbox {
     /// Removes and returns the next request, if one may be sent now.
     mutating func next() -> Request? {
         guard let request = queued.first, sent.count < Self.window else { return nil }
-        // Suspects are sent alone, so it is enough to check one request in flight.
+        // A suspect is always alone in flight, so checking any one in-flight request is enough.
         if let inFlight = sent.first?.value, max(inFlight.strikes, request.strikes) >= Self.suspect { return nil }
         queued.removeFirst()
         if !request.isSilent { sent[request.number] = request }
@@ -93,7 +93,7 @@ struct Outbox {
         return sent.removeValue(forKey: number)
     }
 
-    /// Removes the oldest ping. Its response has no id.
+    /// Removes the oldest in-flight ping. Pings are matched by order, because their responses have no id.
     mutating func answeredPing() -> Request? {
         let ping = sent.values.filter { $0.method == "ping" }.min { $0.number < $1.number }
         return ping.flatMap { sent.removeValue(forKey: $0.number) }

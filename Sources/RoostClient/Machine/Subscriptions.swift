@@ -23,10 +23,10 @@ struct Subscriptions {
     private var copies = RecentMessages<Copies>()
     /// Followers waiting to start. A follower waits while any overlapping feed has a request in flight or pending.
     private var joining: [FollowerID] = []
-    /// Paused followers that have left their feed until their readers have caught up.
+    /// Paused followers that have left their feed. Each one rejoins when its reader has caught up.
     private var absent: [FollowerID] = []
-    /// Feeds waiting to resume until no overlapping feed has a request in flight. Overlapping subscribes must be sent
-    /// one at a time: a node may process them in any order, and the last one sets the topic's position.
+    /// Feeds that will resume as soon as no overlapping feed has a request in flight. Overlapping subscribes must be
+    /// sent one at a time: a node may process them in any order, and the last one sets the topic's position.
     private var deferred: [String] = []
     /// Feeds whose position on the node was moved by one follower's subscribe. Their messages are ignored until the
     /// feed resumes from the earliest position of all followers.
@@ -261,7 +261,8 @@ struct Subscriptions {
         for id in feeds[topic]?.followers ?? [] { remove(id, error, &link) }
     }
 
-    /// Runs deferred resumes, then starts waiting followers in order. Skips any for which a related feed is busy.
+    /// Runs deferred resumes, then starts waiting followers in order. A resume or follower keeps waiting while an
+    /// overlapping feed is busy.
     private mutating func startNext(_ link: inout Link) {
         guard link.isConnected else { return }
         for topic in deferred where deferred.contains(topic) { resume(topic, &link) }
@@ -308,7 +309,7 @@ struct Subscriptions {
         feeds[topic]?.isWaiting = false
         deferred.removeAll { $0 == topic }
         guard isStarted(topic), let feed = feeds[topic] else {
-            // All followers with a position have left.
+            // There is nothing to resume: the feed has ended, or none of its followers has a position.
             if moved.remove(topic) != nil { rewind(topic, &link) }
             return startNext(&link)
         }
@@ -506,7 +507,7 @@ struct Subscriptions {
         }
     }
 
-    /// Returns the followers that already have a position and may overlap a topic or wildcard.
+    /// Returns the followers that already have a position, from all feeds that may overlap `topic`.
     private func sharing(_ topic: String) -> [FollowerID] {
         related(topic).flatMap { feeds[$0]?.followers ?? [] }.filter { followers[$0]?.isStarted == true }
     }

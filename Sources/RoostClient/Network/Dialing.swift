@@ -4,7 +4,7 @@ import NIOPosix
 import NIOSSL
 import NIOTLS
 
-/// The timeout that applies separately to the TCP connection and to the TLS handshake.
+/// The timeout for opening the TCP connection. The TLS handshake then gets the same amount of time.
 package let connectTimeout = TimeAmount.seconds(10)
 
 /// The certificate authorities that a client trusts.

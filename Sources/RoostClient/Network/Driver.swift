@@ -104,7 +104,7 @@ actor Driver {
     /// Whether a subscription is still active.
     func hasReader(for id: FollowerID) -> Bool { readers[id] != nil }
 
-    /// Ends a subscription that has no reader any more or could not start.
+    /// Ends a subscription that failed to start or no longer has a reader.
     func remove(_ id: FollowerID) {
         step(.unsubscribe(id))
         readers[id] = nil
@@ -319,7 +319,7 @@ actor Driver {
         }
     }
 
-    /// Completes when all messages have been written to the socket, or cannot be written any more.
+    /// Returns a future that completes when every pending write to the socket has succeeded or failed.
     fileprivate func allWritten() -> EventLoopFuture<Void> { written ?? eventLoop.makeSucceededVoidFuture() }
 }
 
@@ -350,7 +350,7 @@ struct PendingCall: Sendable {
         }
     }
 
-    /// Waits until the message has been written to the socket, for calls without a response.
+    /// Waits until the message has been written to the socket. Use it for calls that get no response.
     func sent() async throws {
         _ = try await value
         // A disconnect is not an error here, because unacknowledged messages may be lost anyway.

@@ -45,14 +45,14 @@ package final class Mailbox: Sendable {
     var isRecovered: Bool { state.withLock { $0.isRecovered } }
     var missed: Int { state.withLock { $0.missed } }
 
-    /// Appends a message. Returns whether the node must pause.
+    /// Appends a message. Returns true if delivery must pause because the queue is full.
     package func put(_ event: Event) -> Bool { put(.event(event), size: event.json.view.range.count) }
 
-    /// Appends a gap. Returns whether the node must pause.
+    /// Appends a gap. Returns true if delivery must pause because the queue is full.
     func put(_ gap: Gap) -> Bool { put(.gap(gap), size: 0) }
 
-    /// Appends a position change. It takes effect when all items before it are read. Returns whether the node must
-    /// pause.
+    /// Appends a position change. It takes effect when all items before it are read. Returns true if delivery must
+    /// pause because the queue is full.
     package func put(_ movement: Movement) -> Bool {
         let isApplied = state.withLock { state in
             if state.waiting.isEmpty { state.cursors.apply(movement) }
@@ -144,7 +144,7 @@ extension Mailbox.State {
         return readers
     }
 
-    /// Returns whether the node was paused, and may now resume delivery.
+    /// Ends the pause if the queue is more than half empty. Returns true if it ended a pause.
     fileprivate mutating func resumeIfHalfEmpty() -> Bool {
         guard isPaused, !isFilled(by: 0.5) else { return false }
         isPaused = false

@@ -18,7 +18,7 @@ public struct Cursor: Sendable, Equatable, Codable, LosslessStringConvertible {
         }
     }
 
-    /// Creates a cursor from offsets by partition, or from offsets by topic for a wildcard.
+    /// Creates a cursor for `topic`. For a wildcard, the cursor holds the offsets of every topic in `cursors`.
     init(_ cursors: [String: Offsets], of topic: String) {
         self.init(
             JSONValue { writer in
@@ -75,8 +75,8 @@ extension Offsets {
 
     /// Advances to another position. Never moves back.
     ///
-    /// A complete partition replaces the entries of all earlier runs of its node. So cursors stay small however often
-    /// nodes restart.
+    /// When a partition is marked complete, the entries from earlier runs of the same node are removed. This keeps
+    /// cursors small even if nodes restart often.
     mutating func advance(to cursor: Offsets) {
         for (partition, offset) in cursor where offset > self.offset(of: partition) {
             if offset == Self.complete { self = filter { !Self.isWithin($0.key, partition) } }

@@ -69,8 +69,8 @@ public struct Gap: Sendable, Equatable {
     public let topic: String
     /// The partition of the missing messages.
     public let partition: String
-    /// `expired`, `lost`, `overrun`, `destroyed`, `CURSOR_TOO_OLD`, or `unannounced` if offsets are missing and the
-    /// node did not report a gap.
+    /// Why the messages are missing: `expired`, `lost`, `overrun`, `destroyed`, `CURSOR_TOO_OLD` or `unannounced`.
+    /// `unannounced` means that the client noticed missing offsets that the node did not report.
     public let reason: String
     /// The first missing offset, if known.
     public var first: UInt64?

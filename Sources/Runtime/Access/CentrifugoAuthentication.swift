@@ -8,7 +8,8 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
     private let configuration: CentrifugoConfiguration
     private let node: InUse<Authentication>
 
-    /// The role of clients on a node with a Centrifugo configuration. It decides which RPC methods they may call.
+    /// The role that Centrifugo's clients get if the node has a Centrifugo configuration file. It decides which RPC
+    /// methods they may call.
     private static let role = "centrifugo"
 
     init(_ configuration: CentrifugoConfiguration, node: InUse<Authentication>) {

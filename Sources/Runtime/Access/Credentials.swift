@@ -3,9 +3,9 @@ import Model
 
 /// A request's credentials, plus the `Origin` and `Host` headers that authentication also checks.
 package struct Credentials: Sendable, Equatable {
-    /// From `Authorization: Bearer` or `?token=`.
+    /// The token from `Authorization: Bearer` or `?token=`.
     package var token: String?
-    /// From the cookie. Browsers send it regardless of which page makes the request.
+    /// The token from the cookie. Browsers send the cookie regardless of which page makes the request.
     package var cookie: String?
     /// The `Origin` header: the page that makes the request.
     package var origin: String?
@@ -30,7 +30,7 @@ package struct Authentication: Sendable {
     package let anonymousRole: String?
     /// Origins whose pages can use the cookie, such as `https://app.example`.
     package let origins: [String]
-    /// The host names under which clients without credentials are accepted.
+    /// The host names that clients without credentials may use to reach the node.
     package let hosts: HostNames
     /// How long a login's token is valid; default 12 h.
     package let loginLifetime: Duration

@@ -1,6 +1,6 @@
 import Model
 
-/// The host names under which a node accepts clients without a token. This protects against DNS rebinding.
+/// The host names that clients without a token may use to reach the node. This protects against DNS rebinding.
 ///
 /// An attacker can make the name of their website resolve to this machine. The browser then treats the website and the
 /// node as the same origin. But the `Host` header still has the website's name, so unknown names are refused. IP
@@ -31,8 +31,8 @@ package struct HostNames: Sendable {
     /// have such names, but websites do not.
     static func isLocalName(_ host: String) -> Bool { !canonical(host).contains(".") }
 
-    /// The host in `HOST`, `HOST:PORT` or `SCHEME://HOST:PORT`: in lower case, without brackets and without a trailing
-    /// dot.
+    /// Extracts the host from `HOST`, `HOST:PORT` or `SCHEME://HOST:PORT`. The result is in lower case, without
+    /// brackets or a trailing dot.
     private static func canonical(_ authority: String) -> String {
         var host = authority.lowercased()[...]
         if host.utf8.contains(UInt8(ascii: "/")), let scheme = host.range(of: "://") {

@@ -7,14 +7,14 @@ import Model
 /// attempts, each failure doubles the delay. An attempt that comes too early is refused without checking the password,
 /// and is not counted.
 package struct LoginThrottle: Sendable {
-    /// The number of wrong passwords from one address for one user before delays begin.
+    /// Delays begin once an address has sent this many wrong passwords for the same user.
     package static let freeAttemptsForUser = 5
-    /// The number of wrong passwords from one address for all users before delays begin. It is higher, because many
-    /// people can share an address.
+    /// Delays begin once an address has sent this many wrong passwords in total. This limit is higher than the limit
+    /// per user, because many people can share an address.
     package static let freeAttemptsForAddress = 20
     /// The maximum delay between two attempts.
     package static let maximumDelay: Duration = .seconds(60)
-    /// The minimum time for which a failure count is kept after the last failure, unless `capacity` is reached.
+    /// A failure count is kept at least this long after the last failure, unless `capacity` is reached.
     package static let failureLifetime: Duration = .seconds(900)
     /// The maximum number of counters in `recent`. When `recent` is full, it replaces `older` and starts empty.
     package static let capacity = 10_000
@@ -33,7 +33,7 @@ package struct LoginThrottle: Sendable {
 
     private struct Failures {
         var count = 0
-        /// The time before which the next attempt is refused.
+        /// Attempts are refused until this time.
         var blocked = MonotonicTime.zero
     }
 
@@ -85,6 +85,6 @@ package struct LoginThrottle: Sendable {
 
     private func failures(_ key: Key) -> Failures { recent[key] ?? older[key] ?? Failures() }
 
-    /// 1 s, 2 s, 4 s …, at most ``maximumDelay``.
+    /// The delay doubles with each further failure: 1 s, 2 s, 4 s and so on, up to ``maximumDelay``.
     private static func delay(after excess: Int) -> Duration { min(maximumDelay, .seconds(1 << min(excess, 10))) }
 }

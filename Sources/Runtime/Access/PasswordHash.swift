@@ -59,7 +59,8 @@ package struct PasswordHash: Equatable, Sendable, CustomStringConvertible {
         isEqualInConstantTime(hash, Self.derive(password, salt, rounds, blockSize, parallelism))
     }
 
-    /// Changes whenever a password is set. It is derived from the salt alone, so it does not help to guess passwords.
+    /// An identifier that changes whenever a password is set. It is derived from the salt alone, so it does not help to
+    /// guess passwords.
     var identifier: String { base64URLEncode(Array(sha256(salt).prefix(12))) }
 
     package var description: String {

@@ -6,7 +6,7 @@ import Model
 struct TokenClaims {
     /// The claim that holds the renewal deadline of a login token.
     static let renewalKey: StaticString = "renewable_until"
-    /// The claim that identifies the password of the login.
+    /// The claim that identifies which password the user logged in with.
     static let passwordKey: StaticString = "password_id"
 
     private let fields: [JSONView?]
@@ -19,7 +19,7 @@ struct TokenClaims {
         } catch {
             throw .authenticationFailed("the token's claims are not a JSON object without repeated keys")
         }
-        // Centrifugo's subscription tokens allow one channel. They must not get the default role.
+        // A Centrifugo subscription token grants access to only one channel, so it must not get the default role.
         if fields[3] == nil, (try? JSONView(parsing: bytes))?["channel"] != nil {
             throw .authenticationFailed("a token with \"channel\" and without \"roles\" is only valid for subscribing")
         }
@@ -29,7 +29,8 @@ struct TokenClaims {
 
     /// Checks the times against `wall` and returns the principal. A token without `exp` does not expire.
     ///
-    /// - Parameter defaultRole: the role of a token without the claim `roles`. An empty list means no role.
+    /// - Parameter defaultRole: the role of a token without the claim `roles`. A token whose `roles` is an empty list
+    ///   gets no role.
     func principal(at wall: WallTime, defaultRole: String) throws(Refusal) -> Principal {
         guard let user = fields[0]?.string, !user.isEmpty else {
             throw .authenticationFailed("the token has no \"sub\"")

@@ -74,7 +74,7 @@ package struct TokenKey: Sendable {
         self.init(identifier: identifier, material: .publicKey(key), declared: algorithm)
     }
 
-    /// A public key; nil if the text is not one.
+    /// Parses a public key in PEM format. Returns nil if the text is not a supported public key.
     init?(pem: String) {
         guard let key = PublicKey(pem: pem) else { return nil }
         self.init(identifier: nil, material: .publicKey(key))

@@ -19,7 +19,7 @@ package struct TokenVerifier: Sendable {
         self.defaultRole = defaultRole
     }
 
-    /// The default for the role of tokens without `roles`: `user`.
+    /// Tokens without the claim `roles` get the role `user`, unless another role is configured.
     package static let defaultRole = "user"
 
     /// Whether there are keys to verify tokens with.
@@ -34,7 +34,8 @@ package struct TokenVerifier: Sendable {
         }
     }
 
-    /// Verifies that a token can be renewed at the time `wall`. Returns its user and the conditions.
+    /// Verifies that a token can be renewed at the time `wall`. Returns the token's user and the conditions for
+    /// renewal.
     package func renewal(of token: String, at wall: WallTime) throws(Refusal) -> (user: String, renewal: TokenRenewal) {
         let claims = try claims(of: token)
         let principal = try claims.principal(at: wall, defaultRole: defaultRole)
@@ -88,8 +89,8 @@ package struct TokenVerifier: Sendable {
                 }
                 return (key, algorithm)
             }
-            // The token's `kid` is unknown. Fall back to a key without a `kid` only if no key for this algorithm has a
-            // `kid`.
+            // The token's `kid` is unknown. Refuse the token if any key for this algorithm has a `kid`. Otherwise fall
+            // back to a key without one.
             guard !keys.contains(where: { $0.identifier != nil && $0.allows(algorithm) }) else {
                 throw .authenticationFailed("the token's kid is unknown")
             }

@@ -3,8 +3,8 @@ import Model
 
 /// The users who can log in with name and password. `roost user add` writes the file.
 ///
-/// The first line is `roost-users 1`. Every other line is `name:scrypt$N$r$p$salt$hash:role,role:group,group`, empty,
-/// or a comment that starts with `#`.
+/// The first line is `roost-users 1`. Each user has a line of the form
+/// `name:scrypt$N$r$p$salt$hash:role,role:group,group`. Empty lines and lines that start with `#` are ignored.
 package struct UserFile: Sendable {
     /// The first line of the file.
     package static let header = "roost-users 1"

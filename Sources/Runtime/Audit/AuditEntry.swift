@@ -6,7 +6,7 @@ import Model
 /// An action with its user and the client's address.
 package struct AuditEntry: Sendable, Equatable {
     package let action: AuditedAction
-    /// Empty for clients without a name, and for actions of the node itself.
+    /// The user who acted. Empty for anonymous clients, and for actions of the node itself.
     package let user: String
     /// The client's address; for IPv6, its /64 network. Nil if there was no request.
     package let address: NetworkAddress?

@@ -8,7 +8,7 @@ import Synchronization
 ///
 /// Recording does not wait for the disk, and an action never fails because it could not be recorded.
 package final class AuditLog: Sendable {
-    /// 90 days and at most 256 MiB, which is enough for about 800,000 actions.
+    /// Entries are kept for 90 days, up to a total of 256 MiB. That size is enough for about 800,000 actions.
     static let retention = Retention(bytes: 256 << 20, seconds: 90 * 86_400)
     /// The owner and publisher of the topic. No user can have this name.
     private static let publisher = "$audit"
@@ -43,7 +43,8 @@ package final class AuditLog: Sendable {
     package func record(_ entry: AuditEntry) {
         let now = clock()
         let text = entry.text(at: now, node: node)
-        // The quota applies only to clients, not to the changes to users and roles that the node itself records.
+        // The quota applies only to clients. Entries from the node itself, such as changes to users and roles, are
+        // exempt.
         let isRecorded =
             entry.address == nil
             || quota.withLock { $0.admits(entry.action.kind, bytes: text.count, by: entry.user, at: now) }

@@ -42,8 +42,8 @@ package struct CentrifugoConfiguration: Sendable {
         try file.refuseUnsupported()
     }
 
-    /// Reserves the topics of Pusher apps, so that Centrifugo's namespace permissions do not apply to them. An app with
-    /// an empty prefix shares its topics on purpose.
+    /// Reserves the topics of Pusher apps, so that Centrifugo's namespace permissions do not apply to them. An empty
+    /// prefix is not reserved, because such an app is meant to share its topics.
     mutating func reserveTopics(of apps: [PusherApp.Settings]) {
         guard !settings.usesRoles else { return }
         let prefixes: [String] = apps.flatMap { [$0.namespace.publicPrefix, $0.namespace.privatePrefix] }

@@ -8,7 +8,8 @@ extension NodeConfiguration {
         [tlsKeyFile, authSecretFile, centrifugo.path].compactMap { $0 } + clusterKeyFiles
     }
 
-    /// Why a file with keys, users or certificates cannot be used; nil if all are fine. Creates no files.
+    /// Checks the key, user and certificate files. Returns the first problem, or nil if all files are usable. Creates
+    /// no files.
     package func unusableFile() async -> String? {
         do {
             _ = try Authentication.load(self)

@@ -24,7 +24,8 @@ extension NodeConfiguration {
         package var requestBurst: Int?
         /// How long a connection may exceed its request rate before it is closed; default 10 s.
         package var excess: Duration = .seconds(10)
-        /// The number of queued bytes at which a connection counts as slow and is served from the log; default 256 KiB.
+        /// Once this many bytes are queued for a connection, it counts as slow and gets its messages from the log.
+        /// Default 256 KiB.
         package var outboundBytes = 262_144
         /// The maximum size of a request's head in bytes; default 16 KiB.
         package var headBytes = 16_384
@@ -36,7 +37,7 @@ extension NodeConfiguration {
         package var graphQLComplexity = 20_000
         /// The timeout for the first request head of a connection, including the TLS handshake; default 10 s.
         package var head: Duration = .seconds(10)
-        /// How long a client that connected without a token has to authenticate; default 10 s.
+        /// The time limit for authenticating after a client has connected without a token; default 10 s.
         package var firstMessage: Duration = .seconds(10)
         /// The interval between pings; default 30 s.
         package var ping: Duration = .seconds(30)

@@ -3,7 +3,7 @@ import Foundation
 import Model
 
 extension NodeConfiguration {
-    /// The file that is read, if it exists, when no configuration file is specified.
+    /// The configuration file to read if none is specified. It does not have to exist.
     package static let defaultFile = "roost.yaml"
 
     /// Loads the configuration of this machine. Flags take precedence over the environment, and the environment over

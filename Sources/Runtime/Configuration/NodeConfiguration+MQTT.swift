@@ -14,8 +14,8 @@ extension NodeConfiguration {
         struct Listener {
             let key: SettingKey
             let address: HostPort
-            /// Whether this address is a default rather than configured. If so, the node starts even if the port is in
-            /// use.
+            /// Whether this address is a default rather than configured. If a default port is in use, the node still
+            /// starts.
             let isDefault: Bool
 
             var isSecure: Bool { key == .mqttTLSListen }

@@ -34,8 +34,8 @@ package struct NodeConfiguration: Sendable {
     package var cluster: String
     /// One to three key files, the current key first. If empty, the node creates a key in its data directory.
     package var clusterKeyFiles: [String]
-    /// The replication factor; default 3. `replicated` waits for a majority of this many nodes, or of all members if
-    /// there are fewer. Every member still stores every topic.
+    /// The replication factor; default 3. A `replicated` publish waits for a majority of this many nodes. If the
+    /// cluster has fewer members, it waits for a majority of the members. Every member still stores every topic.
     package var replicas: Int
     package var authSecretFile: String?
     /// Files with public keys: PEM or JSON Web Key Sets.
@@ -47,8 +47,8 @@ package struct NodeConfiguration: Sendable {
     package var tokenRole: String
     /// Origins whose pages can use the cookie, or send requests without a token.
     package var origins: [String]
-    /// The host names under which clients without a token are accepted, in addition to IP addresses and this machine's
-    /// own names.
+    /// The host names that clients without a token may use to reach the node. IP addresses and this machine's own names
+    /// are always allowed.
     package var hosts: [String]
     /// The name of the cookie with the token; default `token`.
     package var cookieName: String
@@ -59,7 +59,7 @@ package struct NodeConfiguration: Sendable {
     package var centrifugo: CentrifugoConfiguration
     /// The number of event loops for clients; defaults to the number of cores that the process may use.
     package var loops: Int
-    /// The time over which clients are disconnected when the node stops; default 5 s.
+    /// When the node stops, it disconnects its clients gradually over this period; default 5 s.
     package var drainWindow: Duration
     /// How many bytes of closed segments are verified per second; 0 disables verification; default 4 MiB.
     package var scrubBytesPerSecond: Int
@@ -81,10 +81,10 @@ package struct NodeConfiguration: Sendable {
     package var compression: Bool
     /// The minimum size in bytes at which a message is compressed; default 256.
     package var compressionThreshold: Int
-    /// Whether fan-out uses io_uring. The default, automatic, uses it only if it is faster.
+    /// Whether fan-out uses io_uring. With the default, `automatic`, the node uses io_uring only if that is faster.
     package var batchedSends: SendBatching
     package var access: AccessPolicy
-    /// The Pusher apps. If the file has none, a node without authentication has the development app.
+    /// The Pusher apps. If the file defines none and the node has no authentication, the node uses the development app.
     package var pusherApps: [PusherApp.Settings] = []
     /// The names of this machine and of the addresses on which it listens.
     let ownHosts: [String]

@@ -18,7 +18,7 @@ struct PusherAppReader {
     /// The maximum number of apps. Each app can use three values of ``WireForm/Index``, which has only 16 bits.
     private static let appLimit = 10_000
 
-    /// Reads all apps, and checks that they share neither a key nor topics.
+    /// Reads all apps, and checks that no two have the same id, key or topic prefix.
     static func apps(in layers: [SettingLayer]) throws(ConfigurationError) -> [PusherApp.Settings] {
         var apps: [PusherApp.Settings] = []
         for layer in layers {

@@ -1,4 +1,4 @@
-/// The settings of a node, with their names in `roost.yaml`. A dot separates the section.
+/// The settings of a node, with their names in `roost.yaml`. A dot separates the section from the rest of the name.
 ///
 /// The setting `limits.message-bytes` is the flag `--limits-message-bytes` and the environment variable
 /// `ROOST_LIMITS_MESSAGE_BYTES`. Lists are sequences in the file, and separated by commas in the environment. Roles can

@@ -18,13 +18,13 @@ package struct SettingLayer: Sendable {
         self.values = values
     }
 
-    /// Variables that are not settings, but belong to the client commands.
+    /// Environment variables that the commands read directly. They are not settings of the node.
     private static let clientVariables: Set = ["ROOST_URL", "ROOST_TOKEN", "ROOST_CONFIG"]
 
     /// Reads the environment variables.
     ///
-    /// For each service, Kubernetes sets variables like `NAME_SERVICE_…` and `NAME_PORT…` in every container. They are
-    /// ignored, because the service may be called `roost`.
+    /// For each service, Kubernetes sets variables like `NAME_SERVICE_…` and `NAME_PORT…` in every container. If the
+    /// service is called `roost`, these look like settings, so they must be ignored.
     package init(environment: [String: String]) throws(ConfigurationError) {
         self.init(source: "the environment", values: [:])
         let keys = Dictionary(uniqueKeysWithValues: SettingKey.allCases.map { ($0.variable, $0) })

@@ -2,7 +2,7 @@ import Model
 
 /// Reads and parses the settings of several layers.
 struct SettingReader {
-    /// In order of precedence, highest first.
+    /// The layers in order of precedence, highest first.
     let layers: [SettingLayer]
 
     /// The values of a setting, and the source they come from.

@@ -7,7 +7,7 @@ package final class DirectoryLock: Sendable {
     /// The lock file. It contains the id of the process that holds the lock.
     package static let fileName = "lock"
 
-    /// -1 after ``release()``.
+    /// The lock file's descriptor, or -1 after ``release()``.
     private let descriptor: Atomic<Int32>
 
     /// Locks the directory, which must exist.

@@ -47,7 +47,7 @@ package final class DirectoryStorage: Storage {
             throw .system("cannot create \(name)")
         }
         defer { close(descriptor) }
-        // Returns the error code instead of setting `errno`.
+        // `posix_fallocate` returns the error code instead of setting `errno`.
         let code = posix_fallocate(descriptor, 0, size)
         guard code != 0 else { return }
         unlink(full(name))
@@ -123,7 +123,8 @@ package final class DirectoryStorage: Storage {
     }
 
     package func remove(_ name: String) throws(StorageError) {
-        // Close last. Otherwise a reader could open the file again, and its space would never be freed.
+        // Close the file only after unlinking it. Otherwise a reader could open the file again, and its space would
+        // never be freed.
         defer { _ = open.withLock { $0.removeValue(forKey: name) } }
         guard unlink(full(name)) == 0 else {
             if errno == ENOENT { throw .missing(name) }

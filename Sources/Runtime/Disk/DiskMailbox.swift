@@ -71,7 +71,7 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         case sometime
         /// Wakes the consumer, unless it is due to wake up soon anyway.
         case soon
-        /// One level above ``soon``, so that a consumer can wake up for these elements and sleep through ``soon``.
+        /// More urgent than ``soon``. The consumer can choose to wake up for these elements but not for ``soon`` ones.
         case sooner
         /// Always wakes the consumer.
         case now

@@ -9,7 +9,7 @@ extension LogLoop {
         do { report(try log.beginRepairs()) } catch { notify(.maintenanceFailed(error)) }
     }
 
-    /// Returns the next part of the closed segments to check; nil if the pass has ended.
+    /// Returns the next part of the closed segments to check; nil if the scrub has reached the end of them.
     mutating func beginScrub() -> ScrubTicket? {
         let ticket = log.beginScrub()
         if ticket == nil { endScrubPass() } else { scrubAt = .distantFuture }

@@ -29,7 +29,8 @@ struct LogLoop: ~Copyable {
     /// The deadline for syncing what has been written.
     private var syncAt = MonotonicTime.distantFuture
     private var compactAt: MonotonicTime
-    /// When to write the next batch of records whose sync is deferred; `.distantFuture` once they stop arriving.
+    /// When to write the next batch of records whose sync is deferred. `.distantFuture` if such records have stopped
+    /// arriving.
     private var nextWriteAt = MonotonicTime.distantFuture
 
     /// The longest time that non-urgent elements stay queued. See ``LogThread/enqueue(_:bytes:)``.
@@ -108,7 +109,7 @@ struct LogLoop: ~Copyable {
         return syncAt > now ? min(next, syncAt) : next
     }
 
-    /// The highest urgency that does not wake the thread before its next deadline.
+    /// Returns the urgency that a command must exceed to wake the thread before its next deadline.
     ///
     /// If the deadline is near, records whose sync is deferred do not wake the thread. A completed sync wakes the
     /// thread only if the synced records are awaited, or if another sync is due.
@@ -177,7 +178,7 @@ struct LogLoop: ~Copyable {
             do { try log.endBackup() } catch { notify(.maintenanceFailed(error)) }
             reply()
         case .beginRepairs:
-            // The owner may not have been ready for notices when the log was opened, so report the stall again.
+            // The log's owner may not have been ready for notices when the log was opened, so report the stall again.
             if isStalled { notify(.stalled(stallCause)) }
             beginRepairs()
         case .repair(let records): log.repair(records)
@@ -325,7 +326,8 @@ struct LogLoop: ~Copyable {
         case .page(.success(nil), let read, let reply): answer(read, isRetry: true, reply)
         case .page(.failure(let error), _, let reply): reply(.failure(error))
         case .scan(.success(let buffer), let scan, let reply):
-            // The scan may reach the end of the log, so it must see the records that were enqueued before.
+            // The scan may reach the end of the log, so it must see the records that were enqueued during the disk
+            // read.
             reads.resume(.journal(scan, reply, buffer))
         case .scan(.failure(let error), _, let reply): reply(.failure(error))
         case .scrub(let result): completeScrub(result)

@@ -4,7 +4,8 @@ import Synchronization
 
 /// Runs the node's log on its own thread, with one more thread each for syncs, compaction and reads from disk.
 ///
-/// Appends wait for none of these. Batches that are written during a sync become durable with the next sync.
+/// Appends do not wait for those three threads. Batches that are written during a sync become durable with the next
+/// sync.
 package final class LogThread: Sendable {
     /// A notification to the log's owner, sent on the log thread.
     package enum Notice: Sendable {
@@ -37,8 +38,8 @@ package final class LogThread: Sendable {
         package var compactionInterval: Duration = .seconds(10)
         /// Delay between a failed append and the next attempt. Default 1 s.
         package var retryInterval: Duration = .seconds(1)
-        /// How long records are buffered before a write when they arrive steadily and nobody waits for their sync.
-        /// Default 25 ms. Waking the log thread for each record would cost more than writing the record.
+        /// How long the log buffers a steady flow of records before it writes them. Applies only if nobody waits for
+        /// their sync. Default 25 ms. Waking the log thread for each record would cost more than writing the record.
         package var writeDelay: Duration = .milliseconds(25)
         /// The longest time that a record's sync can be deferred, including the time it is buffered. Default 50 ms.
         /// Syncing each message published with `accepted` separately would cost more than all other work.
@@ -100,7 +101,7 @@ package final class LogThread: Sendable {
         threads.withLock { $0 = [logThread, syncThread, compactionThread, readThread] }
     }
 
-    /// Starts a thread that performs the tickets in a queue, until it finds nil.
+    /// Starts a thread that calls `perform` for each ticket in the queue. A nil ticket ends the thread.
     private static func worker<Ticket>(
         _ name: String, for queue: DiskMailbox<Ticket?>, perform: @escaping @Sendable (Ticket) -> Void
     ) -> LinkThread {
@@ -124,8 +125,8 @@ package final class LogThread: Sendable {
     ///
     /// - Messages of memory topics do not wake the thread until 1 MiB is queued. Only readers need them, and reads go
     ///   through the same queue.
-    /// - Records whose sync is deferred wake the thread once. While more keep arriving, they are written together every
-    ///   ``Settings/writeDelay``.
+    /// - Records whose sync is deferred wake the thread only when the first one arrives. Those that follow are written
+    ///   together every ``Settings/writeDelay``.
     ///
     /// - Parameter bytes: approximate size of the batch in memory, from ``LogLoop/cost(of:)``.
     package func enqueue(_ batch: [Sequenced], bytes: Int) -> Bool {
@@ -143,7 +144,7 @@ package final class LogThread: Sendable {
         return urgency
     }
 
-    /// How many bytes may be queued before the thread is woken even for records whose sync is deferred: 1 MiB.
+    /// Once more than this many bytes are queued, every batch wakes the thread, even if it is not urgent: 1 MiB.
     private static let quietByteLimit = 1 << 20
 
     package func wake() { mailbox.wake() }
@@ -188,7 +189,7 @@ package final class LogThread: Sendable {
     /// Releases the files of a backup.
     package func endBackup(reply: @escaping @Sendable () -> Void) { mailbox.put(.endBackup(reply)) }
 
-    /// Starts to report and repair damage. Call it once the owner can ask peers for records.
+    /// Starts to report and repair damage. Call it once the log's owner can ask peers for records.
     package func beginRepairs() { mailbox.put(.beginRepairs) }
 
     /// Adds records that a peer returned for a damaged range.

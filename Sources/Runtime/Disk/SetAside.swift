@@ -2,13 +2,13 @@ import Glibc
 import Journal
 import Model
 
-/// Moves the data of a node that was removed from its cluster into a subfolder, so that a new node can start in the
+/// Moves a node's data into a subfolder after the cluster has removed the node. A new node can then start in the same
 /// directory.
 ///
 /// Nothing is deleted. All `.roost` files are moved except the empty disk reserve. The identity file is moved last:
 /// after a crash partway through, the directory still belongs to the removed node, and the next start moves the rest.
 enum SetAside {
-    /// The folder for the data set aside under this identity.
+    /// The name of the subfolder that receives the data of the node with this identity.
     static func folder(of identity: IdentityFile) -> String { "set-aside-\(identity.node)-\(identity.epoch)" }
 
     /// Moves the files and returns the path of the folder.

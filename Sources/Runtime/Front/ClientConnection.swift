@@ -3,7 +3,8 @@ import Dialects
 import Model
 import NIOCore
 
-/// A client's connection: the last handler of its channel, and a receiver in the hub. Confined to its loop.
+/// A client's connection. It is the last handler in its channel's pipeline, and receives live messages through the
+/// ``Hub``. Confined to its loop.
 ///
 /// This class implements what all protocols share: how a session starts and ends, and how bytes are sent. Bytes are
 /// sent at the end of the loop's tick (see ``Outbound``). If the queued output exceeds the high watermark, the shard
@@ -19,7 +20,8 @@ class ClientConnection: ChannelInboundHandler {
     /// The client's address, if known.
     let address: NetworkAddress?
     var outbound = Outbound(descriptor: nil)
-    /// Output that waits behind `outbound`. The connection stays congested until all of it is written.
+    /// Output that is written after everything in `outbound`. The connection stays congested until all of it is
+    /// written.
     var backlog: Backlog?
     /// The number of presence and typing events written since the connection became congested.
     var unreadPresenceEvents = 0
@@ -33,7 +35,7 @@ class ClientConnection: ChannelInboundHandler {
     private(set) var isMoving = false
     /// Whether the client is a console. Consoles stay connected when an operator drains the node.
     var isConsole = false
-    /// Needed only to open the session.
+    /// The state that is needed to open the session; nil afterwards.
     private var opening: ClientOpening?
     private var permit: ConnectionPermit?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
@@ -66,7 +68,7 @@ class ClientConnection: ChannelInboundHandler {
         self.opening = nil
         permit = loop.removePermit(of: context.channel)
         if !opening.isSecure { outbound = Outbound(descriptor: descriptor(of: context)) }
-        // Opening the session sends a notice, so the greeting must be written first.
+        // Opening the session sends a notice, so the upgrade response (`greeting`) must be written first.
         let connection = loop.open(
             { connection in
                 self.connection = connection
@@ -196,9 +198,9 @@ class ClientConnection: ChannelInboundHandler {
 
     /// Moves the client to another node.
     ///
-    /// A member of a queue group first gets up to ``ackLimit`` to acknowledge the messages that it has. Then the node
-    /// stops reading, waits up to ``moveLimit`` for pending replies, tells the client where to reconnect, and closes
-    /// with 1012.
+    /// A member of a queue group first gets up to ``ackLimit`` to acknowledge the messages that it has received. Then
+    /// the node stops reading, waits up to ``moveLimit`` for pending replies, tells the client where to reconnect, and
+    /// closes with 1012.
     func move(retryAfter delay: Duration, nodes: [String]) {
         wait(until: loop.stopGroupDeliveries, deadline: loop.settings.clock().monotonic + Self.ackLimit) { [self] in
             guard !isMoving else { return }
@@ -236,7 +238,7 @@ class ClientConnection: ChannelInboundHandler {
         closeLater()
     }
 
-    /// Closes the connection after `closeTimeout`, the time in which the peer should answer a close frame.
+    /// Closes the connection after `closeTimeout`. The delay gives the client time to answer a close frame.
     func closeLater() {
         guard let channel = context?.channel else { return }
         let timer = loop.eventLoop.scheduleTask(in: loop.settings.closeTimeout.timeAmount) {

@@ -2,12 +2,12 @@ import Model
 
 /// Limits how long a loop delivers messages from its mailbox before it checks its sockets again.
 ///
-/// New records wake the loop before it gets to its sockets. Without this limit, a loop with a backlog would not read
+/// A loop handles new records before it polls its sockets. Without this limit, a loop with a backlog would not read
 /// from its clients until the other nodes and loops stopped publishing.
 struct DeliveryTurn {
     /// The largest number of records delivered together: 512.
     static let slice = 512
-    /// The longest duration of a turn: 5 ms.
+    /// How long a loop may deliver messages without checking its sockets: 5 ms. This period is called a turn.
     static let length: Duration = .milliseconds(5)
     /// How long the loop waits for socket events after a turn, if no socket is ready: 50 µs.
     static let pause: Duration = .microseconds(50)

@@ -4,27 +4,29 @@ import Model
 import NIOCore
 import WebSocket
 
-/// A connection on which both sides send messages, over WebSocket or plain TCP. It performs the dialect's steps.
+/// A connection on which both sides send messages, over WebSocket or plain TCP. It performs the steps that the protocol
+/// (the dialect) returns.
 ///
 /// If a client keeps sending requests without reading the replies, the node stops reading from it once the unread
 /// replies exceed a limit.
 class DuplexConnection: ClientConnection {
-    /// The dialect, if it only translates messages. This avoids the overhead of ``DialectStep``s.
+    /// The dialect as a ``TranslatingDialect``; nil if it is not one. Calling it directly avoids the overhead of
+    /// ``DialectStep``s.
     let translator: (any TranslatingDialect)?
     /// The negotiated compression window; nil for no compression.
     let window: DeflateWindow?
     /// Bytes of replies written while the connection was congested.
     private var unreadReplies = 0
-    /// Whether the shard has paused this client.
+    /// Whether the shard has asked to stop reading from this client.
     private(set) var isHeld = false
     /// The branches of the connection; nil until the first one opens.
     private var branches: ClientBranches?
     /// Timer for steps that the dialect has scheduled.
     private var dueTimer: DueTimer?
     private var isPausedByDialect = false
-    /// Whether reading is paused because of ``QueuedReplies``.
+    /// Whether reading is paused until the control plane has forwarded the queued replies. See ``QueuedReplies``.
     private(set) var awaitsControlPlane = false
-    /// The token that the node created for the client's password; nil if the client sent none.
+    /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
 
     override init(dialect: any Dialect, form: WireForm, loop: FrontLoop, opening: ClientOpening) {
@@ -167,7 +169,7 @@ class DuplexConnection: ClientConnection {
         if dialect.ends(after: reply, to: reference) { close(code: 1000, "") }
     }
 
-    /// Prepares a message for this client only. Without WebSocket, it needs no frame.
+    /// Wraps a message that goes only to this client. This default adds no frame, because only WebSocket needs one.
     func frame(_ opcode: Opcode, _ message: [UInt8]) -> ByteBuffer {
         ByteBuffer(bytes: message)
     }
@@ -178,7 +180,7 @@ class DuplexConnection: ClientConnection {
         if isCongested { countUnread(bytes.readableBytes) }
     }
 
-    /// Counts output for a congested client. Above the limit, the node stops reading from it.
+    /// Adds to the unread bytes of a congested client. Stops reading from the client if they exceed `unreadReplyLimit`.
     func countUnread(_ bytes: Int) {
         unreadReplies += bytes
         if unreadReplies > loop.settings.unreadReplyLimit { setReading(false) }

@@ -8,7 +8,7 @@ import NIOSSL
 
 /// Everything in a node that serves clients: the event loops, the listeners, and HTTP.
 package struct Front: Sendable {
-    /// One for each loop, in order.
+    /// One port for each loop, ordered by loop index.
     package let ports: [FrontPort]
     private let group: MultiThreadedEventLoopGroup
     private let settings: FrontSettings
@@ -16,7 +16,7 @@ package struct Front: Sendable {
     private let byLoop: [ObjectIdentifier: FrontPort]
     private let authentication: InUse<Authentication>
     private let security: InUse<NIOSSLContext?>
-    /// Closed while the node is stopping.
+    /// Refuses new HTTP requests while the node is stopping.
     package let gate: FrontGate
 
     /// Starts the event loops. Connections are accepted only after ``listen(on:taking:security:servesHTTP:)``.
@@ -106,7 +106,7 @@ package struct Front: Sendable {
     /// Replaces the certificate for new connections. Open connections are not affected.
     package func setSecurity(_ context: NIOSSLContext) { security.replace(context) }
 
-    /// Replaces the credentials for new connections. Open sessions are not affected.
+    /// Replaces the keys, users and rules that authenticate new connections. Open sessions are not affected.
     ///
     /// - Returns: the previous value.
     @discardableResult

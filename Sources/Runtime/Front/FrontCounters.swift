@@ -21,7 +21,7 @@ package struct FrontCounters: Equatable, Sendable {
         case framesSent
         /// Bytes in the frames that were sent.
         case bytesSent
-        /// Encoded messages. A message for several receivers counts once.
+        /// How many times a message was encoded. An encoding that several receivers share counts once.
         case encodings
         /// Connections closed because the client violated the protocol.
         case violations
@@ -35,7 +35,7 @@ package struct FrontCounters: Equatable, Sendable {
         case unanswered
         /// Connections that negotiated compression.
         case compressing
-        /// Compressed messages. A message for several receivers counts once.
+        /// How many times a message was compressed. A result that several receivers share counts once.
         case compressions
         /// The size of the compressed messages before compression.
         case bytesBeforeCompression

@@ -48,12 +48,12 @@ package struct ConnectionSearch: Sendable {
     /// Sort order; nil sorts by connection number.
     package var order: Order?
 
-    /// Sorts in descending order.
+    /// The value to sort by. The largest comes first.
     package enum Order: String, Sendable, CaseIterable {
         case queue, rate, subscriptions
     }
 
-    /// How many connection indexes of a loop one request examines. This limits how long the loop is blocked.
+    /// One request examines at most this many connection slots on a loop. This limits how long the loop is blocked.
     static let scanLimit = 10_000
 }
 

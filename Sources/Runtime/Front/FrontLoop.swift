@@ -8,7 +8,8 @@ import NIOCore
 /// locks.
 ///
 /// Requests, records and answers go into the shard, which returns effects. The loop performs them in order. If an
-/// effect closes or congests a connection, the shard is informed, and its new effects run after those already queued.
+/// effect closes or congests a connection, the loop tells the shard. The resulting effects run after those already
+/// queued.
 package final class FrontLoop {
     package let index: Int
     package let eventLoop: any EventLoop
@@ -58,14 +59,14 @@ package final class FrontLoop {
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
     /// Whether the processing of `pages` is already scheduled.
     private var arePagesDue = false
-    /// The earliest time at which any connection may process more postponed input. The pause lets NIO read the sockets,
-    /// which it does only when no task is due.
+    /// The earliest time at which any connection may process more postponed input. Until then, NIO can read the
+    /// sockets. It reads them only when no task is due.
     var postponedInputResumes = NIODeadline.distantPast
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
     private var pingRound = 0
     private var sessionCount: UInt64 = 0
-    /// The start of this loop's session ids. See ``SessionName``.
+    /// The prefix of this loop's session ids. See ``SessionName``.
     private let sessionPrefix: String
     /// Whether the node is stopping or leaving.
     private var isDraining = false
@@ -108,7 +109,7 @@ package final class FrontLoop {
         sessionPrefix = SessionName.text(ofPrefix: .random(in: SessionName.prefixes))
     }
 
-    /// Returns a refusal if a principal lacks the permission for an action, whether or not the topic exists.
+    /// Returns a refusal if the principal may not perform the action on the topic. The topic does not have to exist.
     func refusal(of action: AccessAction, on name: TopicName, to principal: Principal) -> Refusal? {
         shard.refusal(of: action, on: name, to: principal)
     }
@@ -346,7 +347,7 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    /// Gives the branches of a connection its new principal.
+    /// Passes a connection's new principal on to its branches.
     func updateBranches(of connection: ConnectionID) {
         for branch in client(connection)?.branchConnections ?? [] {
             shard.adopt(branch, from: connection, into: &effects)
@@ -422,7 +423,7 @@ package final class FrontLoop {
         pause.then { if !self.isStopping { self.advance() } }
     }
 
-    /// Starts the pings. Each tick pings a thirtieth of the connections, to spread the work.
+    /// Starts the pings. Each time the timer fires, it pings a thirtieth of the connections, to spread the work.
     func startPinging() {
         let step = TimeAmount.nanoseconds(max(1, settings.pingInterval.nanoseconds / Int64(Self.pingRounds)))
         pinging = eventLoop.scheduleRepeatedTask(initialDelay: step, delay: step) { [port] _ in port.confined?.ping() }
@@ -458,7 +459,8 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    /// Like ``drain(within:nodes:)``, but consoles stay, and the moves can be cancelled.
+    /// Moves clients as ``drain(within:nodes:)`` does, except that consoles stay connected and the moves can be
+    /// cancelled.
     func startOperatorDrain(within window: Duration, nodes: [String]) {
         cancelOperatorDrain()
         operatorMoves = scheduleMoves(within: window, nodes: nodes) { !$0.isConsole }
@@ -511,7 +513,7 @@ package final class FrontLoop {
     /// Number of unanswered requests on a connection.
     func pendingCount(of connection: ConnectionID) -> Int { shard.pendingCount(of: connection) }
 
-    /// Cancels timers and closes all connections. Returns a future for each, which completes when it is closed.
+    /// Cancels timers and closes all connections. Returns the close future of each connection.
     func stop() -> [EventLoopFuture<Void>] {
         (isDraining, isStopping) = (true, true)
         cancelOperatorDrain()

@@ -30,7 +30,7 @@ package struct FrontPort: Sendable {
         return port
     }
 
-    /// Direct access for code that runs on the loop; nil after the loop has stopped.
+    /// The loop's state. Only code that runs on the loop may use it. Nil after the loop has stopped.
     var confined: FrontLoop? { loop.value }
 
     /// Schedules `body` on the loop.
@@ -76,7 +76,7 @@ package struct FrontPort: Sendable {
     /// Replaces the roles and their permissions.
     package func setAccess(_ policy: AccessPolicy) { run { $0.setAccess(policy) } }
 
-    /// Replaces the credentials for new connections.
+    /// Replaces the keys, users and rules that authenticate new connections.
     func setAuthentication(_ authentication: Authentication) { run { $0.authentication = authentication } }
 
     /// Runs commands in order on behalf of one principal, as if a client had sent them. Returns one reply for each.
@@ -113,10 +113,11 @@ package struct FrontPort: Sendable {
     /// Number of subscribed connections for each topic. Topics without subscribers are omitted.
     package func subscriberCounts() async -> [TopicName: UInt64] { await ask { $0.subscriberCounts } ?? [:] }
 
-    /// Number of counted subscriptions of each occupied topic, on all nodes. See ``OccupancyOptions/counted``.
+    /// The number of subscriptions to each occupied topic, across all nodes. Includes only subscriptions with
+    /// ``OccupancyOptions/counted``.
     func occupiedTopics() async -> [TopicName: Int] { await ask { $0.occupiedTopics } ?? [:] }
 
-    /// Describes at most `limit` of the loop's queue groups, of one topic or of all.
+    /// Describes up to `limit` of the loop's queue groups for `topic`, or for all topics if `topic` is nil.
     func groups(of topic: TopicName?, limit: Int) async -> [GroupSummary] {
         await ask { $0.groups(of: topic, limit: limit) } ?? []
     }

@@ -14,7 +14,8 @@ package struct FrontSettings: Sendable {
     /// The minimum size in bytes at which messages to clients are compressed. Compressing smaller messages saves little
     /// and costs the receivers time. Default 256.
     package var compressionThreshold = 256
-    /// Whether to send a message to many sockets with one system call (io_uring). By default, only if this is faster.
+    /// Whether to send a message to many sockets with one system call (io_uring). By default, the node does so only if
+    /// it is faster.
     package var sendBatching = SendBatching.automatic
     /// Maximum number of connections. Further upgrades are refused with 503. Default 100,000.
     package var connectionLimit = 100_000
@@ -48,7 +49,7 @@ package struct FrontSettings: Sendable {
     package var unreadReplyLimit = 262_144
     /// Maximum size of a request head in bytes. Larger ones are answered with 431. Default 16 KiB.
     package var headLimit = RequestHead.defaultLimit
-    /// Maximum number of header lines of a request. More are answered with 431. Default 100.
+    /// Maximum number of header lines of a request. Requests with more lines are answered with 431. Default 100.
     package var headFieldLimit = 100
     /// Timeout for the first request head of a connection, including the TLS handshake. Default 10 s.
     package var headTimeout: Duration = .seconds(10)

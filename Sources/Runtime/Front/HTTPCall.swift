@@ -71,7 +71,7 @@ final class HTTPCall {
         sendReplies()
     }
 
-    /// Calls `answer`, once.
+    /// Passes the replies to `answer`. Further calls do nothing.
     func sendReplies() {
         answer?(replies.compactMap { $0 })
         answer = nil
@@ -90,7 +90,7 @@ extension FrontLoop {
         submit(call.requests.map { (connection, $0) })
     }
 
-    /// Runs a command with several replies. Each further reply is produced only after ``requestNextReply(_:)``.
+    /// Runs a command that produces several replies. To get each reply after the first, call ``requestNextReply(_:)``.
     ///
     /// - Returns: the session, which the caller must close.
     func stream(
@@ -106,7 +106,7 @@ extension FrontLoop {
         return connection
     }
 
-    /// Requests the next reply, after the previous one was processed.
+    /// Requests the next reply. Call it after processing the previous one.
     func requestNextReply(_ connection: ConnectionID) {
         guard owner(connection) != nil else { return }
         drained(connection)

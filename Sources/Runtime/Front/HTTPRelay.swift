@@ -48,7 +48,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         /// An invalid request is waiting for earlier responses to be written. Its error is the last response on the
         /// connection.
         case refused(RequestProblem)
-        /// No further request is answered. Bytes are read and dropped, to notice when the connection ends.
+        /// No further request is answered. Bytes are read and dropped, so that the relay notices when the connection
+        /// ends.
         case finishing
         /// The connection is closed or belongs to another handler.
         case over
@@ -114,7 +115,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         var bytes = unwrapInboundIn(data)
         switch stage {
         case .relaying:
-            // The buffer never becomes empty if every read ends inside a request head.
+            // Discard the bytes that were already passed on. Otherwise the buffer would keep growing if every read
+            // ended inside a request head.
             held.discardReadBytes()
             held.writeBuffer(&bytes)
             relay()
@@ -128,7 +130,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         context.fireChannelReadComplete()
     }
 
-    /// Passes on complete HTTP requests, up to the first upgrade or invalid request.
+    /// Passes HTTP requests to the HTTP side. Stops at the first upgrade or invalid request.
     private func relay() {
         var ready = 0
         while case .relaying = stage {
@@ -218,7 +220,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         stream?.completeRead()
     }
 
-    /// RFC 9110 §10.1.1: the client may wait for this response before it sends the body.
+    /// Sends `100 Continue` if the client is waiting for it before sending the body (RFC 9110 §10.1.1).
     private func sendContinue() {
         guard mustSendContinue, responses == requests - 1, case .relaying = stage else { return }
         mustSendContinue = false

@@ -10,7 +10,8 @@ import Glibc
 /// - Parameter bytes: at most 64 MiB, the maximum size of such a heap.
 func reserveHeap(_ bytes: Int = 48 << 20) {
     precondition(bytes <= 64 << 20, "exceeds the maximum size of a heap")
-    // Small enough to be allocated on the heap and not with its own `mmap` (mallopt(3), M_MMAP_THRESHOLD).
+    // Blocks of this size come from the heap. Much larger ones would each get their own `mmap` (mallopt(3),
+    // M_MMAP_THRESHOLD).
     let block = 64_000
     let blocks = (0..<bytes / block).map { _ in malloc(block) }
     // Free in reverse order, so that each block merges with the free memory after it.

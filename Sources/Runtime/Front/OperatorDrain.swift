@@ -3,7 +3,8 @@ import Synchronization
 /// Whether an operator has drained this node. Shared by all loops.
 ///
 /// A drained node moves its WebSockets and event streams to other nodes, and reports that it is not ready. It still
-/// replicates and answers HTTP requests. The state is independent of stopping and leaving, and ends with the process.
+/// replicates and answers HTTP requests. The drained state is separate from stopping or leaving the cluster, and does
+/// not survive a restart.
 package final class OperatorDrain: Sendable {
     /// The reason given in `/readyz` and to refused clients.
     package static let reason = "this node is drained"
@@ -17,7 +18,8 @@ package final class OperatorDrain: Sendable {
     /// Whether the node is drained, or is still moving its clients.
     var isActive: Bool { state.withLock { $0 } }
 
-    /// Moves the clients to `nodes` within the window. A later call replaces the window for the remaining clients.
+    /// Moves the clients to `nodes` within the window. Calling it again reschedules the remaining clients within the
+    /// new window.
     func start(within window: Duration, nodes: [String]) {
         state.withLock { isActive in
             isActive = true

@@ -1,4 +1,5 @@
-/// Estimates the memory of the responders' replies that a loop has passed on and that may still be queued.
+/// Estimates how much memory is used by replies that a loop has passed from responders to the control plane, and that
+/// may still be queued there.
 ///
 /// A responder can send replies faster than the control plane forwards them. Above the limit, the loop stops reading
 /// from each connection that replies, until the control plane has caught up.

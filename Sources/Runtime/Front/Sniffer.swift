@@ -140,7 +140,8 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
 }
 
 extension Credentials {
-    /// Reads the credentials of a request. `Authorization` has priority over `?token=`, and both over the cookie.
+    /// Reads the credentials of a request. `Authorization` has priority over `?token=`, and both have priority over the
+    /// cookie.
     init(_ head: RequestHead, cookieName: String) {
         self.init(
             token: bearerToken(head.fields["Authorization"]) ?? head.queryItem("token"),
@@ -149,7 +150,8 @@ extension Credentials {
     }
 }
 
-/// The token in `Bearer TOKEN`. Empty for another scheme, which is then rejected as an invalid token.
+/// Extracts the token from `Bearer TOKEN`. For any other scheme, returns an empty string, which is later rejected as an
+/// invalid token.
 func bearerToken(_ authorization: String?) -> String? {
     guard let authorization else { return nil }
     let words = authorization.split(separator: " ", maxSplits: 1)

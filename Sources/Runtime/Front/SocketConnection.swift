@@ -6,7 +6,8 @@ import NIOCore
 /// boundaries of messages itself.
 final class SocketConnection: DuplexConnection {
     override func handlerAdded(context: ChannelHandlerContext) {
-        // The node sends no pings on this transport. TCP keepalive detects a dead client that sends no pings either.
+        // The node sends no pings on this transport. The client may send none either, so use TCP keepalive to detect
+        // that it is gone.
         do { try context.channel.syncOptions?.setOption(.socketOption(.so_keepalive), value: 1) } catch {
             // The channel has just closed; `channelInactive` follows.
         }
@@ -21,7 +22,8 @@ final class SocketConnection: DuplexConnection {
         }
         var requests: [(connection: ConnectionID, request: Request)] = []
         perform(steps, &requests)
-        // One read can contain any number of messages. Nearly every message causes one request.
+        // One read can contain any number of messages. Count the requests instead, because nearly every message causes
+        // exactly one.
         loop.counters[.messagesReceived] += UInt64(requests.count)
         messageRate.count += UInt64(requests.count)
         submit(&requests)

@@ -11,7 +11,7 @@ import NIOPosix
 struct StartingEndpoint: Sendable {
     /// Maximum number of connections. Further ones are closed at once.
     private static let connectionLimit = 256
-    /// Timeout for a connection.
+    /// Each connection is closed after this time.
     private static let timeout: TimeAmount = .seconds(5)
     static let reason = "this node is starting: it reads its data directory"
 

@@ -4,16 +4,17 @@ import Glibc
 import Model
 import NIOCore
 
-/// An event stream over HTTP: the response to a `GET` that lasts until one side closes it. Confined to its loop.
+/// An event stream over HTTP: a `GET` response that stays open until one side closes the connection. Confined to its
+/// loop.
 ///
 /// The response has no length and is not chunked. It ends with the connection (RFC 9112 §6.3), which all HTTP versions
-/// and proxies understand. It starts when the first subscription succeeds. If all of them fail, the response is an
-/// error status instead.
+/// and proxies understand. It starts when the first subscription succeeds. If all subscriptions fail, the response is
+/// an error status instead.
 final class StreamConnection: ClientConnection {
     private let stream: any StreamDialect
     /// The head of the response; nil once it is written.
     private var head: [UInt8]?
-    /// Number of initial requests without a reply.
+    /// The number of initial requests that have not been answered yet.
     private var unanswered = 0
     /// Output that waits until the head is written.
     private var held: [[UInt8]] = []
@@ -23,7 +24,7 @@ final class StreamConnection: ClientConnection {
     /// Timer for steps that the dialect has scheduled.
     private var dueTimer: DueTimer?
 
-    /// - Parameter fields: additional header lines, also for error responses.
+    /// - Parameter fields: additional header lines, which are also added to error responses.
     init(stream: any StreamDialect, loop: FrontLoop, fields: [String], opening: ClientOpening) {
         self.stream = stream
         refusalFields = fields

@@ -2,9 +2,9 @@ import Broker
 import Model
 import Synchronization
 
-/// A command from an HTTP endpoint with several replies. Each further reply is produced only after ``more()``.
+/// A command from an HTTP endpoint that produces several replies. To get each reply after the first, call ``more()``.
 final class StreamedCall: Sendable {
-    /// Contains at most one reply.
+    /// The replies. The stream holds at most one unread reply at a time.
     private let replies: AsyncStream<Reply>
     private let continuation: AsyncStream<Reply>.Continuation
     private let port: FrontPort
@@ -28,7 +28,7 @@ final class StreamedCall: Sendable {
         return await iterator.next()
     }
 
-    /// Requests the next reply, after the previous one was processed.
+    /// Requests the next reply. Call it after processing the previous one.
     func more() {
         port.run { [self] loop in
             if let connection = connection.withLock({ $0 }) { loop.requestNextReply(connection) }

@@ -25,7 +25,7 @@ func nanoseconds(of clock: SystemTime) -> Int64 {
 }
 
 /// The process's wall clock: a shared ``Calendar``, which delays jumps of the system clock. A read takes a lock only
-/// while the two clocks disagree.
+/// while the calendar and the system clock disagree.
 final class SystemCalendar: Sendable {
     static let shared = SystemCalendar()
 

@@ -85,8 +85,8 @@ struct UpgradeNegotiator {
         case .failure(.authenticationRequired) where dialect.authenticatesByMessage:
             return accept(head, dialect, acceptance, nil)
         case .failure(.originForbidden) where dialect.authenticatesByMessage && !loop.authentication.ignoresTokens:
-            // The origin check applies only to cookies and anonymous access. Accept the connection, so that the client
-            // can send a token in its first message.
+            // The page's origin is not allowed, but that rules out only cookies and anonymous access. Accept the
+            // connection, so that the client can send a token in its first message.
             return accept(head, dialect, acceptance, nil)
         case .failure(let refusal):
             var reason = UpgradeRefusalReason.authentication
@@ -226,7 +226,7 @@ extension RequestHead {
         return fields["Sec-Fetch-Site"] == "cross-site" ? "null" : nil
     }
 
-    /// Whether the client claims to be a console. Any client can claim this, because a drain only moves load and is not
-    /// access control.
+    /// Whether the client claims to be a console. Consoles stay connected during an operator's drain. The claim is not
+    /// verified, because a drain only moves load and is not access control.
     fileprivate var isFromConsole: Bool { queryItem("console") == "true" }
 }

@@ -101,7 +101,7 @@ extension Refusal {
         }
     }
 
-    /// `{"success":false,"error":{"code","message"}}`.
+    /// The JSON body of the error response: `{"success":false,"error":{"code","message"}}`.
     package var envelope: [UInt8] { errorEnvelope(code: code, message: sentence) }
 }
 

@@ -7,7 +7,7 @@ import WebSocket
 /// A client's WebSocket connection.
 final class WebSocketConnection: DuplexConnection {
     private var assembler: MessageAssembler
-    /// Whether the client must authenticate first. Until then, only short messages are accepted, and only the
+    /// Whether the client has yet to authenticate. Until it does, only short messages are accepted, and only the
     /// authentication message is processed.
     private var isUnauthenticated: Bool
     /// Bytes of messages received before authentication.
@@ -84,7 +84,7 @@ final class WebSocketConnection: DuplexConnection {
         if mayRead || stage == .closing { setReading(true) }
     }
 
-    /// Processes the next bytes. May stop early if compressed messages inflate to much more data.
+    /// Decodes frames and processes their messages. Stops early once it has decompressed `inflatedAtOnce` bytes.
     ///
     /// - Returns: the number of processed bytes; nil if the client violated the protocol and the connection closes.
     private func decodeFrames(_ bytes: UnsafeRawBufferPointer) -> Int? {
@@ -178,7 +178,8 @@ final class WebSocketConnection: DuplexConnection {
         submit(&requests)
     }
 
-    /// Counts a message of an unauthenticated client. Over the limit, closes the connection and returns false.
+    /// Counts the bytes of a message from an unauthenticated client. If the total exceeds the limit, closes the
+    /// connection and returns false.
     private func countBeforeAuthentication(_ message: [UInt8]) -> Bool {
         unauthenticatedBytes += message.count
         let limit = AuthenticationGate.totalLimit
@@ -194,7 +195,7 @@ final class WebSocketConnection: DuplexConnection {
     }
 
     override func setReading(_ isReading: Bool) {
-        // Reading resumes when the postponed input is processed.
+        // Do not resume reading while input is postponed. `decodePostponed` resumes it later.
         if !isReading || postponed.isEmpty { super.setReading(isReading) }
     }
 
@@ -224,10 +225,9 @@ final class WebSocketConnection: DuplexConnection {
 
     // MARK: The end
 
-    /// Sends a ping. Closes the connection if the client has sent nothing since the first unanswered ping and
-    /// `pongTimeout` has passed.
+    /// Sends a ping, or closes the connection if the client has been silent for `pongTimeout` since an earlier ping.
     override func ping() {
-        // While reading is paused, the client's pongs are not read either.
+        // Skip the ping while reading is paused, because the node would not see the pong.
         guard stage == .open, !isHeld, !isMoving else { return }
         guard loop.settings.pingInterval * unansweredPings < loop.settings.pongTimeout else {
             loop.counters[.unanswered] += 1
@@ -248,7 +248,7 @@ final class WebSocketConnection: DuplexConnection {
         write(ByteBuffer(bytes: frame))
     }
 
-    /// The number of a ping that was sent by ``ping(_:)``; nil for other pings.
+    /// Extracts the ping's number from a pong's payload. Returns nil if the pong does not answer ``ping(_:)``.
     private static func number(ofPing payload: [UInt8]) -> UInt64? {
         payload.count == 8 ? payload.reduce(0) { $0 << 8 | UInt64($1) } : nil
     }

@@ -42,7 +42,8 @@ struct CentrifugoEndpoint: Sendable {
         }
     }
 
-    /// Checks the API key. If none is configured, the key must be an admin's token.
+    /// Checks the request's API key. If the node has no API key configured, the request must send an admin's token
+    /// instead.
     private func principal(of request: Request) throws(Refusal) -> Principal {
         let words = request.headers[.authorization]?.split(separator: " ") ?? []
         let inAuthorization = words.count == 2 && words[0].lowercased() == "apikey" ? String(words[1]) : nil

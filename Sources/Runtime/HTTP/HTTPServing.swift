@@ -78,8 +78,8 @@ struct HTTPServing: Sendable {
         }
     }
 
-    /// The 421 response if the parameter `node` names another node (RFC 9110 §15.5.20). A load balancer may send a
-    /// request to any node.
+    /// Returns a 421 response if the query parameter `node` names another node (RFC 9110 §15.5.20). A load balancer may
+    /// send a request to any node.
     private func refusalIfMisdirected(_ request: Request) -> Response? {
         let own = rest.services.identity
         guard request.uri.path.hasPrefix("/api/v1/"), let node = request.query("node"), node != own.name,
@@ -89,7 +89,8 @@ struct HTTPServing: Sendable {
         return .json(.misdirectedRequest, errorEnvelope(code: "WRONG_NODE", message: message))
     }
 
-    /// The 429 response if the connection is over its rate limit, in the format of the requested endpoint.
+    /// Returns a 429 response if the connection is over its rate limit. The body uses the error format of the requested
+    /// endpoint.
     private func refusalIfOverLimit(_ request: Request, _ context: RoostContext) -> Response? {
         guard let budget = (context.channel as? HTTPStream)?.budget, RequestBudget.counts(request),
             let delay = budget.charge(at: settings.clock().monotonic)
@@ -121,7 +122,7 @@ struct HTTPServing: Sendable {
         // Allow every header that the page asks for: unknown headers are ignored anyway (Fetch §3.3.3).
         let wanted = request.headers[.accessControlRequestHeaders].flatMap { $0.utf8.count <= 1_024 ? $0 : nil }
         response.headers[.accessControlAllowHeaders] = wanted ?? "Authorization, Content-Type, Last-Event-ID"
-        // Cookies are accepted only from origins that the configuration names, not from those that only `*` allows.
+        // Allow cookies only if the configuration lists this origin by name. `*` is not enough.
         if authentication.value.origins.contains(origin) { response.headers[.accessControlAllowCredentials] = "true" }
         response.headers[.accessControlMaxAge] = "600"
     }

@@ -14,8 +14,7 @@ protocol HTTPStreamCarrier: AnyObject {
     func streamEndedResponse()
 }
 
-/// A virtual channel for the HTTP side of a connection, so that HTTP can end while the connection continues as a
-/// WebSocket.
+/// A virtual channel for the HTTP side of a connection. It can close while the connection continues as a WebSocket.
 ///
 /// Hummingbird's task ends only when its channel closes. If its handlers were in the connection's own pipeline, the
 /// task and its memory would remain for the lifetime of the WebSocket. This channel has no socket: ``HTTPRelay`` in the

@@ -3,9 +3,9 @@ import NIOCore
 import NIOHTTP1
 import NIOHTTPTypes
 
-/// Enforces the timeouts of one HTTP connection: closes it if it is idle, if a request does not arrive in time, or if
-/// the client stops reading a response. Also answers requests whose head is too large (431). Confined to its event
-/// loop.
+/// Enforces the timeouts of one HTTP connection. Closes the connection if it is idle, if a request does not arrive in
+/// time, or if the client stops reading a response. Also answers requests whose head is too large (431). Confined to
+/// its event loop.
 final class HTTPWatch: ChannelDuplexHandler, RemovableChannelHandler {
     typealias InboundIn = HTTPRequestPart
     typealias InboundOut = HTTPRequestPart

@@ -66,7 +66,7 @@ extension JSONWriter {
         endObject()
     }
 
-    /// `{"node/epoch": {"slot": position}}`.
+    /// Writes a version vector as `{"node/epoch": {"slot": position}}`.
     private mutating func vector(_ vector: VersionVector) {
         beginObject()
         for origin in vector.origins {

@@ -84,8 +84,8 @@ extension JSONWriter {
         cursor(page.cursor)
         key("more")
         bool(page.more)
-        // Ranges that were damaged on disk and that no replica could restore. Rare, so the key is omitted if there are
-        // none.
+        // Gaps are ranges that were damaged on disk and that no replica could restore. They are rare, so omit the key
+        // if there are none.
         if !page.gaps.isEmpty {
             key("gaps")
             beginArray()

@@ -65,7 +65,8 @@ final class LoginService: Sendable {
         }
     }
 
-    /// Like ``token(name:password:from:)``, for protocols that cannot tell a client when to retry.
+    /// Logs in as ``token(name:password:from:)`` does, but reports throttling as a refusal without a retry delay. Some
+    /// protocols cannot tell a client when to retry.
     func result(name: String, password: String, from address: NetworkAddress?) async -> Result<String, Refusal> {
         do throws(Failure) {
             return .success(try await token(name: name, password: password, from: address).token)
@@ -106,7 +107,8 @@ final class LoginService: Sendable {
         return (minter.token(for: principal, at: now, renewal: renewal), expiry)
     }
 
-    /// Counts a login as waiting, or throws if there are too many.
+    /// Counts a login as waiting. Throws if too many logins are waiting, or if the address must wait after wrong
+    /// passwords.
     private func beginAttempt(_ name: String, _ address: NetworkAddress?, at now: MonotonicTime) throws(Failure) {
         let failure: Failure? = state.withLock { state in
             guard state.waitingOf[address, default: 0] < Self.maximumWaitingOfAddress else {

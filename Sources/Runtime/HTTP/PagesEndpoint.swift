@@ -4,7 +4,8 @@ import HummingbirdCore
 
 /// Serves the chat page, the console and the JavaScript client library, all of which are built into the program.
 struct PagesEndpoint: Sendable {
-    /// The Content-Security-Policy: scripts and styles from this node only, connections to any node of the cluster.
+    /// The Content-Security-Policy. Pages may load scripts and styles only from this node, but may connect to any node
+    /// of the cluster.
     private static let policy =
         "default-src 'self'; connect-src 'self' http: https: ws: wss:; img-src 'self' data:; base-uri 'none'; "
         + "form-action 'none'; frame-ancestors 'none'"
@@ -21,7 +22,7 @@ struct PagesEndpoint: Sendable {
     }()
 
     func addRoutes(to router: Router<RoostContext>) {
-        // The OpenAPI document belongs to `OperationsEndpoint`.
+        // Skip the OpenAPI document, which `OperationsEndpoint` serves.
         for (path, content) in Self.files where !path.hasSuffix(".json") {
             let type = path.hasSuffix(".js") ? "javascript" : path.hasSuffix(".css") ? "css" : "html"
             router.get(RouterPath(path)) { _, _ in

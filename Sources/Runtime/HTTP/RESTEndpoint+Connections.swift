@@ -129,7 +129,7 @@ extension RESTEndpoint {
         }
     }
 
-    /// Throws a refusal if the user may not disconnect clients, and records the attempt in the audit log.
+    /// If the user may not disconnect clients, records the attempt in the audit log and throws a refusal.
     private func authorizeDisconnecting(_ object: String, _ request: Request, _ context: RoostContext) async throws {
         do {
             _ = try await operatorName(request, context)

@@ -37,7 +37,7 @@ extension RESTEndpoint {
         return .seconds(seconds)
     }
 
-    /// `window` is nil if the node is not drained.
+    /// The response that reports whether the node is drained. `window` is nil if the node is not drained.
     private func drainState(window: Duration?) -> Response {
         .success { writer in
             writer.beginObject()

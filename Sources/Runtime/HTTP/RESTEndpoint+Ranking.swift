@@ -5,14 +5,15 @@ import JSON
 import Model
 import Synchronization
 
-/// `GET /api/v1/top-topics`: the largest or busiest of the topics that the user may read. Requires the right to monitor,
-/// because it looks at every topic.
+/// `GET /api/v1/top-topics`: lists the largest or busiest topics. It includes only topics that the user may read.
+/// Requires the right to monitor, because it looks at every topic.
 extension RESTEndpoint {
     /// The maximum number of topics in the response.
     private static let rankingLimit = 1_000
-    /// How many topics are described at once. Event loops and the log serve other clients between two pages.
+    /// The number of topics that a ranking examines per page. Between pages, the event loops and the log serve other
+    /// clients.
     private static let rankingPage = 1_000
-    /// The pause between the two readings from which rates are computed.
+    /// To compute rates, a ranking reads each topic's statistics twice. This is the pause in between.
     private static let rateInterval = Duration.seconds(2)
 
     func rankTopics(_ request: Request, _ context: RoostContext) async throws -> Response {

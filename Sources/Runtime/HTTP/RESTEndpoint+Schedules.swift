@@ -44,7 +44,8 @@ extension RESTEndpoint {
         let principal = try principal(request).get()
         let body = try RequestReading.object(try await read(request, of: principal))
         let found = try await visibleSchedule(request, context)
-        // A schedule that an admin changes keeps its owner, and runs with the owner's rights.
+        // If an admin changes another user's schedule, the schedule keeps its owner and still runs with the owner's
+        // rights.
         let creator = found.creator.user == principal.user ? principal : found.creator
         let schedule = try ScheduleReading.schedule(
             body, id: Self.newScheduleID, creator: creator, at: settings.clock().wall)
@@ -109,7 +110,8 @@ extension RESTEndpoint {
         return visible
     }
 
-    /// The schedule in the path. A schedule that the user may not see is reported as unknown.
+    /// Returns the schedule whose id is in the request's path. A schedule that the user may not see is reported as
+    /// unknown.
     private func visibleSchedule(_ request: Request, _ context: RoostContext) async throws -> Schedule {
         let id = String(request.uri.path.dropFirst("/api/v1/schedules/".count)).removingPercentEncoding ?? ""
         guard let found = try await visibleSchedules(request, context).first(where: { $0.id == id }) else {

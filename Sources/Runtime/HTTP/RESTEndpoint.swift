@@ -166,8 +166,8 @@ struct RESTEndpoint: Sendable {
         return success(newer, until: expiry)
     }
 
-    /// Daptin's action `{"attributes": {"topicName", "message"}}`. The response is a notification that Daptin's pages
-    /// display.
+    /// Handles Daptin's publish action, whose body is `{"attributes": {"topicName", "message"}}`. The response is a
+    /// notification that Daptin's pages display.
     private func publishAction(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         let body = try RequestReading.object(try await read(request, of: principal))
@@ -288,7 +288,7 @@ struct RESTEndpoint: Sendable {
         ).respond(context)
     }
 
-    /// The state of the cluster, for every authenticated user.
+    /// Returns the state of the cluster. Any authenticated user may read it.
     private func cluster(_ request: Request) async throws -> Response {
         _ = try principal(request).get()
         let status = await services.clusterStatus()
@@ -359,8 +359,8 @@ struct RESTEndpoint: Sendable {
         if let refusal = await front(of: context).refusalOfMonitoring(to: principal) { throw refusal }
     }
 
-    /// The name of the requesting user. Throws a refusal if they may not manage the cluster, that is, the topic
-    /// `$cluster`.
+    /// The name of the requesting user. Throws a refusal if the user may not manage the cluster. That requires the
+    /// `manage` right on the topic `$cluster`.
     func operatorName(_ request: Request, _ context: RoostContext) async throws -> String {
         let principal = try principal(request).get()
         if let refusal = await front(of: context).refusal(
@@ -420,7 +420,7 @@ struct RESTEndpoint: Sendable {
         return bytes
     }
 
-    /// The next part of the body. An incomplete body or malformed chunks are the client's error.
+    /// Reads the next part of the body. Reports an incomplete body or a malformed chunk as a client error.
     private static func next(_ parts: inout RequestBody.AsyncIterator) async throws(Refusal) -> ByteBuffer? {
         do {
             return try await parts.next()

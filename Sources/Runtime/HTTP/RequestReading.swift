@@ -94,7 +94,8 @@ enum RequestReading {
         return history
     }
 
-    /// The rows of a table, from the oldest change or from the cursor in `since`.
+    /// Creates the command that lists a table's rows. It starts at `since`, or at the oldest change if `since` is
+    /// missing.
     static func rows(_ table: TopicName, query: (String) -> String?) throws(Refusal) -> Command {
         var rows = try page(of: table, query: query)
         rows.since = rows.since ?? .beginning

@@ -19,7 +19,7 @@ extension Response {
         return Response(status: status, headers: headers, body: ResponseBody(byteBuffer: ByteBuffer(bytes: body)))
     }
 
-    /// `{"success":true,"data":…}`.
+    /// A response with the body `{"success":true,"data":…}`.
     static func success(
         _ status: HTTPResponse.Status = .ok, _ data: (inout JSONWriter) -> Void
     ) -> Response {
@@ -33,7 +33,7 @@ extension Response {
         return .json(status, writer.bytes)
     }
 
-    /// `{"success":false,"error":{"code","message"}}` with the HTTP status of the refusal.
+    /// A response with the refusal's HTTP status and the body `{"success":false,"error":{"code","message"}}`.
     static func refusal(_ refusal: Refusal) -> Response {
         let status = refusal.status
         var headers = HTTPFields()

@@ -4,10 +4,10 @@ import Synchronization
 
 /// The event loops that serve clients.
 final class ClientLoops: Sendable {
-    /// Keyed by loop number.
+    /// Maps each loop's index to the port through which other threads call that loop.
     private let ports = Mutex<[Int: FrontPort]>([:])
 
-    /// All loops, ordered by their numbers.
+    /// The ports of all loops, ordered by loop index.
     var all: [FrontPort] { ports.withLock { ports in ports.sorted { $0.key < $1.key }.map(\.value) } }
 
     subscript(loop: Int) -> FrontPort? { ports.withLock { $0[loop] } }

@@ -26,8 +26,8 @@ package struct ClusterStatus: Sendable, Equatable {
         /// The addresses for clients, without and with TLS.
         package let listen: HostPort?
         package let tlsListen: HostPort?
-        /// How many of this node's records the member has not confirmed yet. 0 for this node; nil if the two were never
-        /// connected.
+        /// How many of this node's records the member has not confirmed yet. 0 for this node; nil if this node was
+        /// never connected to the member.
         package let lag: UInt64?
         /// Whether this node is connected to the member.
         package let isConnected: Bool

@@ -27,9 +27,9 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?)
     /// Reports the oldest wire version among the living members.
     func reportLowestWireVersion(_ version: UInt8)
-    /// Another running process uses this node's id.
+    /// Reports that another running process uses this node's id.
     func reportConflict()
-    /// An operator removed this node from the cluster.
+    /// Reports that an operator removed this node from the cluster.
     func reportRemoval()
 }
 
@@ -51,12 +51,12 @@ package final class ControlDriver: Sendable {
         var isWakeRequested = false
         /// Whether any connected peer needs this node's records.
         var hasLanes = false
-        /// Whether the inbox has a sync notification for which the loop was not woken.
+        /// Whether a sync notification was queued without waking the loop.
         var hasQuietSync = false
-        /// Approximate size of the queued records for which the loop was not woken.
+        /// The approximate size of the records that were queued without waking the loop.
         var quietBytes = 0
 
-        /// Limit of `quietBytes`: 1 MiB.
+        /// The loop is woken once `quietBytes` exceeds this: 1 MiB.
         static let quietByteLimit = 1 << 20
 
         /// Appends records to the last queued input if that input also holds records, so that peers receive them in one
@@ -78,7 +78,8 @@ package final class ControlDriver: Sendable {
         }
     }
 
-    /// A class, so that reading one property does not copy the control plane.
+    /// The state that only the control loop uses. It is a class, so that reading one property does not copy the control
+    /// plane.
     private final class Core {
         var plane: ControlPlane
         let ledger: PeerLedger
@@ -155,7 +156,7 @@ package final class ControlDriver: Sendable {
 
     /// Reports that all records up to a local sequence number are durable.
     ///
-    /// If neither a peer nor a client is waiting for the records, the loop is not woken. It processes the notification
+    /// The loop is woken only if `isAwaited` is true or a peer is connected. Otherwise it processes the notification
     /// with the next input or after ``wakeForPendingSync()``.
     func synced(through sequence: UInt64, isAwaited: Bool) {
         let mustWake = inbox.withLock { inbox in
@@ -217,7 +218,8 @@ package final class ControlDriver: Sendable {
         }
     }
 
-    /// Runs `body` on the control loop, after all queued inputs. `answer` receives nil after ``end()``.
+    /// Runs `body` on the control loop, after all queued inputs. `answer` receives the result, or nil if ``end()`` was
+    /// already called.
     package func ask<Answer: Sendable>(
         _ body: @escaping @Sendable (ControlPlane) -> Answer, answer: @escaping @Sendable (Answer?) -> Void
     ) {
@@ -247,7 +249,7 @@ package final class ControlDriver: Sendable {
         updateHasLanes()
     }
 
-    /// Records whether a peer is connected: only then do new records wake the loop.
+    /// Records whether any peer is connected. New records wake the loop at once only if one is.
     private func updateHasLanes() {
         let hasLanes = core.value.plane.replication.hasLanes
         let isLate = inbox.withLock { inbox in

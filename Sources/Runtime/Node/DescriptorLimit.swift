@@ -22,7 +22,7 @@ extension FrontSettings {
 }
 
 extension BusSettings {
-    /// How many unauthenticated connections the bus accepts at once with this number of file descriptors.
+    /// How many unauthenticated connections the bus keeps open, given the process's limit of file descriptors.
     static func unauthenticatedLimit(descriptors: Int) -> Int { min(256, max(1, descriptors / 16)) }
 
     /// Bus settings for a process with this number of file descriptors.

@@ -4,8 +4,8 @@ import Model
 
 /// Purges the names of deleted topics, on an operator's request or when too many have accumulated.
 extension Engine {
-    /// The number of deleted topics at which the cluster purges their names automatically. That many names use about 4
-    /// MB of memory.
+    /// The cluster purges the names of deleted topics automatically once there are this many. That many names use about
+    /// 4 MB of memory.
     private static let deletedNameLimit = 10_000
     /// How long this node may take to sync the purge record.
     private static let purgeLimit: Duration = .seconds(10)
@@ -27,8 +27,8 @@ extension Engine {
         return .success(ledger.read { $0.registry.forgottenCount })
     }
 
-    /// Purges the names of deleted topics automatically once there are too many. Unlike an operator's purge, this runs
-    /// only if all members are up and support purge records.
+    /// Purges the names of deleted topics automatically once there are too many. This requires every member to be alive
+    /// and to support purge records. An operator's purge checks only the living members.
     func forgetManyDeletedNames() async {
         let isDue = ledger.read { !$0.registry.isPurged && $0.registry.deletedCount >= Self.deletedNameLimit }
         guard isDue, ledger.trouble == nil else { return }

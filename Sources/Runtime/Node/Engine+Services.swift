@@ -240,7 +240,7 @@ extension ClusterStatus.Member {
             isConnected: member.id == own || lane?.isConnected ?? false, wireVersion: lane?.version)
     }
 
-    /// A member that is only in the registry.
+    /// A member that the registry lists, but that the membership protocol does not know.
     init(absent id: NodeID, name: String) {
         self.init(
             id: id, name: name, state: "absent", incarnation: 0, boot: nil, gossip: nil, bus: nil, listen: nil,
@@ -272,8 +272,8 @@ extension ControlPlane {
             Metric(
                 "roost_lane_lag", .gauge, help: "Records of this node that the peer has not synced to disk.",
                 samples: lanes.map { member, lane in
-                    // The id is needed because a member that lost its data directory returns with a new id and the same
-                    // name.
+                    // The name alone is not unique: a member that lost its data directory returns with a new id and the
+                    // same name.
                     let labels = [Metric.Label("peer", member.name), Metric.Label("id", member.id.description)]
                     return Metric.Sample(Double(lane.lag), labels: labels)
                 }),

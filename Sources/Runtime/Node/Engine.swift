@@ -26,7 +26,7 @@ package final class Engine: Sendable {
     let notify: @Sendable (EngineEvent) -> Void
     private let group: MultiThreadedEventLoopGroup
     private let nextInterest = Atomic<UInt64>(1)
-    /// Keyed by loop number.
+    /// The event loops that serve clients.
     let loops = ClientLoops()
     let usage: ProcessUsage
     private let counting: Mutex<Task<Void, Never>?>
@@ -147,7 +147,8 @@ package final class Engine: Sendable {
         return (empty, next, log, nothing)
     }
 
-    /// Contacts the configured nodes and waits until one answers. Returns whether one did.
+    /// Contacts the nodes in the `join` setting and waits for an answer. Returns true if a node answered, or if the
+    /// setting is empty.
     ///
     /// Stops waiting after `timeout` or when `isOver` returns true.
     package func join(timeout: Duration, unless isOver: () -> Bool = { false }) async throws -> Bool {
@@ -164,7 +165,7 @@ package final class Engine: Sendable {
     /// Makes ``unreadiness()`` report that the node is stopping.
     package func announceStop() { isStopping.store(true, ordering: .relaxed) }
 
-    /// Stops the engine. Waits at most `timeout` until peers have received everything that was sent to them.
+    /// Stops the engine. First waits up to `timeout` for peers to receive everything that was sent to them.
     package func stop(timeout: Duration) async {
         counting.withLock { $0?.cancel() }
         // The runner has a strong reference to the engine, so release it.

@@ -4,7 +4,7 @@ import Synchronization
 /// The queues of the log thread and the control plane, which receive every sequenced record.
 ///
 /// The ledger needs these queues, and the control plane needs the ledger. So the ledger is created first, and
-/// ``connect(log:control:)`` follows before anything is sequenced.
+/// ``connect(log:control:)`` must be called before anything is sequenced.
 final class LogAndControlQueues: RecordQueues {
     private let state = Mutex(State())
 

@@ -36,7 +36,7 @@ package struct Metric: Sendable, Equatable {
         }
     }
 
-    /// Starts with `roost_`, or with `process_` for the standard metrics of Prometheus clients.
+    /// The metric's name. It starts with `roost_`, or with `process_` for the standard metrics of Prometheus clients.
     package let name: String
     package let help: String
     package let kind: Kind
@@ -55,7 +55,7 @@ package struct Metric: Sendable, Equatable {
         self.init(name, kind, help: help, samples: [Sample(Double(value))])
     }
 
-    /// A histogram in seconds for each value of a label.
+    /// Creates a metric with one histogram, in seconds, for each value of `label`.
     package init(_ name: String, help: String, by label: String, _ histograms: [(value: String, LatencyHistogram)]) {
         let bounds = LatencyHistogram.bounds.map { number(Double($0) / 1_000) } + ["+Inf"]
         let samples = histograms.flatMap { value, histogram in

@@ -84,7 +84,8 @@ package enum Node {
             await endpoint?.close()
             throw failure(error, configuration)
         }
-        // From here on, a clean shutdown is worthwhile: it makes the next start faster.
+        // From here on, a signal stops the node cleanly instead of ending the process at once. A clean stop makes the
+        // next start faster.
         start.end()
         let group = MultiThreadedEventLoopGroup(numberOfThreads: configuration.loops)
         let settings = frontSettings(configuration, logger)
@@ -142,7 +143,8 @@ package enum Node {
         return outcome ?? .stopped
     }
 
-    /// Opens the MQTT-only ports. A default port may already be in use, for example by another node on this machine.
+    /// Opens the MQTT-only ports. Skips a default port that is unavailable, for example because another node on this
+    /// machine uses it.
     private static func listenForMQTT(
         _ front: Front, _ configuration: NodeConfiguration, _ logger: Logger
     ) async throws -> [FrontListener] {

@@ -18,7 +18,7 @@ package protocol NodeServices: Sendable {
     func describe(
         _ topics: [TopicDefinition], reply: @escaping @Sendable (Result<[TopicDescription], Refusal>) -> Void)
 
-    /// Runs an SQL query. `deliver` receives the result in chunks; the last call has the end of the result or a
+    /// Runs an SQL query. `deliver` receives the result in chunks; its last call carries either the final chunk or a
     /// refusal.
     ///
     /// - Parameter owner: the client whose quota the query uses.
@@ -61,11 +61,11 @@ package protocol NodeServices: Sendable {
 
     /// Permanently removes a member that is dead, away or absent. `member` is its id or name.
     ///
-    /// - Parameter isForced: allows the removal without a majority of reachable members. This node may then be on the
-    ///   smaller side of a network partition.
+    /// - Parameter isForced: allows the removal even if this node cannot reach a majority of the members. This is
+    ///   risky, because this node may be on the smaller side of a network partition.
     func forget(_ member: String, isForced: Bool, user: String) async -> Result<RemovedMember, Refusal>
 
-    /// Makes every node keep only fingerprints of the names of deleted topics. This also applies to topics that are
+    /// Makes every node replace the names of deleted topics with fingerprints. This also applies to topics that are
     /// deleted later. Returns how many names have been replaced.
     func forgetDeletedNames(user: String) async -> Result<Int, Refusal>
 
@@ -93,7 +93,7 @@ package protocol NodeServices: Sendable {
     /// Permanently removes a schedule. Returns when the change is stored.
     func removeSchedule(_ id: String) async -> Result<Void, Refusal>
 
-    /// Returns the reason why the node is not ready; nil if it is. A dead peer does not make it unready.
+    /// Returns why the node is not ready, or nil if it is ready. Dead peers do not affect readiness.
     func unreadiness() async -> String?
 
     /// The statistics for the last hour, oldest first.
@@ -124,7 +124,7 @@ package protocol QueryHandle: Sendable {
     func cancel()
 }
 
-/// The id and the names of a node.
+/// A node's id and name, and the name of its cluster.
 package struct NodeIdentity: Sendable, Equatable {
     package let id: NodeID
     package let name: String

@@ -41,15 +41,15 @@ struct NodeStop {
     }
 
     /// Moves all clients to other nodes within `window`, and waits until they have disconnected. Then saves the
-    /// progress of the queue groups, so that the next node does not redeliver acknowledged messages.
+    /// progress of the queue groups, so that the node that takes over a group does not redeliver acknowledged messages.
     static func drain(_ front: Front, _ engine: Engine, window: Duration) async {
         let nodes = await engine.clusterStatus().alternativeAddresses
         // If there is no other node, disconnect the clients at once.
         let window = nodes.isEmpty ? .zero : window
         await front.drain(within: window, nodes: nodes)
         await wait(atMost: window) { await front.clientCount() == 0 }
-        // Wait for acknowledgements even if this node has no clients left: group members on other nodes may still hold
-        // its messages.
+        // Wait for acknowledgements even if this node has no clients left: group members on other nodes may still have
+        // unacknowledged messages from this node.
         await wait(atMost: ClientConnection.ackLimit) { await front.pauseGroups() }
         // Limit the wait for clients that ignore the close.
         let grace: Duration = nodes.isEmpty ? .seconds(1) : ClientConnection.ackLimit + ClientConnection.moveLimit

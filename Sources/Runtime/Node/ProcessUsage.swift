@@ -92,8 +92,8 @@ package final class ProcessUsage: Sendable {
         return numbers.count > 2 ? (numbers[1], numbers[2]) : nil
     }
 
-    /// Since Linux 6.2, the size of `/proc/self/fd` is the number of descriptors. Earlier versions report 0, so count
-    /// the entries.
+    /// The number of open file descriptors. Since Linux 6.2, the size of `/proc/self/fd` is that number. Earlier
+    /// versions report 0, so count the entries.
     private static var openDescriptors: Int? {
         var status = stat()
         if stat("/proc/self/fd", &status) == 0, status.st_size > 0 { return Int(status.st_size) }

@@ -15,7 +15,7 @@ struct Reload: Sendable {
     let access: InUse<AccessPolicy>
     let logger: Logger
 
-    /// Settings that a reload applies. Roles are applied too. All others need a restart.
+    /// The settings that a reload applies. A reload also applies roles. Any other change needs a restart.
     static let reloadable: Set<SettingKey> = [
         .tlsCertificateFile, .tlsKeyFile, .tlsClientCAFile, .tlsClientAuth, .tlsMinVersion, .authSecretFile,
         .authKeyFiles, .usersFile, .anonymous, .tokenRole, .origins, .hosts, .loginHours,

@@ -10,7 +10,8 @@ package protocol RecordQueues: Sendable {
     var hasRoom: Bool { get }
     /// Adds a batch to all queues. Called while the sequencer's lock is held, so it must not block.
     func enqueue(_ batch: [Sequenced])
-    /// Wakes the threads whose queues were empty. Called without the sequencer's lock.
+    /// Wakes the log thread and the control plane, if the enqueued batches require it. Called without the sequencer's
+    /// lock.
     ///
     /// - Parameter defersLog: whether to leave the log thread asleep until a later call.
     func wakeReaders(defersLog: Bool)
@@ -28,7 +29,7 @@ package final class SharedLedger: Sendable {
     private let wakes: Mutex<[Int: @Sendable () -> Void]>
     /// This node in its current epoch.
     let origin: Origin
-    /// The last local sequence number before this run.
+    /// The last local sequence number that was assigned before this process started.
     private let restart: UInt64
     /// The oldest wire version among the living members.
     let lowestWireVersion = Atomic(WireVersions.spoken.highest)
@@ -36,11 +37,11 @@ package final class SharedLedger: Sendable {
     private struct State {
         var sequencer: Sequencer
         var mailboxes: LoopMailboxes
-        /// Why the disk does not accept records at present; nil if it does.
+        /// Why the disk does not accept records at present; nil while it accepts them.
         var trouble: String?
         /// Whether topics can still be deleted despite the disk problem, to free space.
         var takesDeletions = false
-        /// Why the node no longer accepts records; nil if it does.
+        /// Why the node no longer accepts records; nil while it accepts them.
         var closed: String?
     }
 
@@ -187,7 +188,8 @@ package final class LoopLedger: Ledger, Sendable {
         if isSyncDeferred { mustWakeLog.store(true, ordering: .relaxed) }
         return shared.sequence(from: loop, defersWakeup: isSyncDeferred) { sequencer, batch in
             drafts.map { draft in
-                // Replication to an older node would stop at this message until that node is upgraded.
+                // Refuse metadata while an older node is alive. Replication to that node would stop at this message
+                // until the node is upgraded.
                 guard draft.metadata == nil || allowsMetadata else { return .failure(Self.upgradeNeeded) }
                 return sequencer.publish(draft, at: now, into: &batch)
                     .mapError { Refusal($0, draft.topic, key: draft.key) }
@@ -318,8 +320,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     package func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
         // Matching can be slow, so use a copy of the registry instead of holding the lock.
         let (registry, tree) = (registry, FilterTree(filters))
-        // Look up exact names directly instead of scanning all topics. They are common: every subscription that waits
-        // for its topic announces an exact name.
+        // Look up exact names directly instead of scanning all topics. Exact names are common: each subscription that
+        // is waiting for its topic announces one.
         let names = filters.compactMap(\.exact)
         let candidates = names.count == filters.count ? names.compactMap { registry.topic($0) } : registry.liveTopics
         let topics = candidates.filter { $0.durability == .memory && tree.hasMatch(for: $0.name) }

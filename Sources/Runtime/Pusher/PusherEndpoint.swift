@@ -10,8 +10,8 @@ struct PusherEndpoint: Sendable {
     private let rest: RESTEndpoint
     private let apps: PusherApps
 
-    /// Users are listed only for presence channels with at most this many connections. The value exceeds the
-    /// subscription limit, because clients that join on several nodes at once can overshoot that limit.
+    /// Users are listed only for presence channels with at most this many connections. This is twice the limit on
+    /// subscribers to such a channel, because clients that join on several nodes at once can overshoot that limit.
     private static let listedConnections = 2 * ShardSettings().listedMembersOfUsers
 
     init(rest: RESTEndpoint) {

@@ -8,7 +8,7 @@ import NIOSSL
 /// Sends `POST` requests to one webhook, each on a new connection. It does not follow redirects.
 struct WebhookClient: Sendable {
     private let target: PusherWebhookTarget
-    /// nil for plain HTTP.
+    /// The TLS context; nil for plain HTTP.
     private let security: NIOSSLContext?
 
     /// The timeout for connecting. The same timeout then applies to receiving the response head.

@@ -8,12 +8,12 @@ import NIOCore
 final class WebhookDriver {
     private unowned let loop: FrontLoop
     private var webhooks: PusherWebhooks
-    /// By the id of the app.
+    /// The webhook client of each app, keyed by app id.
     private let clients: [String: WebhookClient]
     private let logger: Logger
     private var ticking: RepeatedTask?
 
-    /// How often due events are sent. Events of the same interval share a request.
+    /// How often due events are sent. Events that become due in the same interval are sent together.
     private static let tick = TimeAmount.milliseconds(100)
 
     /// Creates a client for each app that has a webhook. Reads files.

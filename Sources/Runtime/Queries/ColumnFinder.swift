@@ -7,7 +7,8 @@ import Model
 /// or is defined in the statement, like an alias. So names are first looked up in recent messages. If SQLite then
 /// reports a missing column, all messages are searched for it. If no message has the field, the query is refused.
 struct ColumnFinder {
-    /// Limits for error messages: how many fields are listed, and the longest name for which a correction is suggested.
+    /// An error message lists at most `listed` fields. It suggests corrections only for names of up to `longestName`
+    /// bytes.
     private static let listed = 12
     private static let longestName = 100
 
@@ -15,7 +16,7 @@ struct ColumnFinder {
     private let statement: SQLStatement
     private let query: Query
     private let mustStop: () -> Bool
-    /// The index of the topic for each table in the statement.
+    /// For each table that the statement names, its index in `tables`; nil if it is not a topic.
     private let indexes: [Int?]
     /// The columns that the statement uses, by topic.
     private var named: [[(name: String, column: TopicColumn)]]

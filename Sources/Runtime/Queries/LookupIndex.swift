@@ -1,6 +1,6 @@
 import JSON
 
-/// An index of a topic's rows by the value of one column. It saves a join from reading the whole topic for each row of
+/// An index of a topic's rows by the value of one column. Without it, a join would read the whole topic for each row of
 /// the other table.
 struct LookupIndex {
     private var rows: [MessageRow] = []
@@ -17,7 +17,7 @@ struct LookupIndex {
         var scan = try TopicScan(table)
         var hashes: [Int?] = []
         while let row = try scan.next() {
-            // The memory limit also keeps the number of rows within 32 bits.
+            // Because of this memory limit, row indexes always fit into `Int32`.
             try table.reserveLookup(Self.overhead + row.payload.count + (row.key?.count ?? 0))
             var parsed: JSONView??
             hashes.append(
@@ -25,7 +25,7 @@ struct LookupIndex {
             rows.append(row)
         }
         nexts = Array(repeating: -1, count: rows.count)
-        // Backwards, so that rows with the same hash keep their order.
+        // Build the chains backwards, so that rows with the same hash keep their order.
         for rowIndex in rows.indices.reversed() {
             guard let hash = hashes[rowIndex] else { continue }
             nexts[rowIndex] = firsts[hash] ?? -1

@@ -11,7 +11,7 @@ final class QueryDatabase {
     private let tables = TopicModule.Tables()
     let guardian: QueryGuard
     private let settings: QuerySettings
-    /// The function or table that the statement is not allowed to use.
+    /// The function or table that the authorizer rejected, for the error message.
     private var forbidden: String?
     /// The column that SQLite has reported as missing in the last statement.
     private(set) var missingColumn: String?
@@ -210,7 +210,8 @@ final class QueryCursor {
         }
     }
 
-    /// The table's column that a result column comes from, also through subqueries; nil if it is computed.
+    /// The table and column that a result column comes from, even through subqueries. Nil if the result column is
+    /// computed.
     func origin(_ column: Int) -> (table: String, column: String)? {
         guard let table = sqlite3_column_table_name(statement, CInt(column)),
             let name = sqlite3_column_origin_name(statement, CInt(column))

@@ -5,9 +5,9 @@ import Glibc
 ///
 /// SQLite cannot be interrupted while it computes one function, so queries can only use functions whose time is linear
 /// in the size of their arguments. SQLite's `instr`, `replace`, `trim`, `like` and `glob` take time proportional to the
-/// product of two lengths: hours for texts of a megabyte. They are replaced by functions with the same results that can
-/// be interrupted. `json_patch` is equally slow, and `json_set` and `json_insert` overflow the stack for long paths, so
-/// they are not available. Functions of newer SQLite versions are not available until they have been measured.
+/// product of two lengths: hours for texts of a megabyte. Roost replaces them with interruptible versions that give the
+/// same results. `json_patch` is equally slow, and `json_set` and `json_insert` overflow the stack for long paths, so
+/// these three are not available. Functions of newer SQLite versions are not available until they have been measured.
 enum QueryFunctions {
     static let known: Set<String> = [
         // Core (sqlite.org/lang_corefunc.html)
@@ -56,7 +56,8 @@ enum QueryFunctions {
         return UnsafeBufferPointer(start: text, count: Int(sqlite3_value_bytes(value)))
     }
 
-    /// Accounts for string processing work. Returns false, and ends the function with an error, if the query must stop.
+    /// Reports string processing work to the query's guard. If the query must stop, sets an error as the SQL function's
+    /// result and returns false.
     private static func mayContinue(_ context: OpaquePointer?, _ work: Int) -> Bool {
         Unmanaged<QueryDatabase>.fromOpaque(sqlite3_user_data(context)!)._withUnsafeGuaranteedRef { database in
             do throws(QueryStop) {
@@ -232,7 +233,7 @@ struct TextPattern {
     enum Style {
         /// The wildcards are `%` and `_`. The letters A to Z match case-insensitively.
         case like
-        /// `*`, `?` and `[…]`.
+        /// The wildcards are `*`, `?` and `[…]`.
         case glob
     }
 
@@ -312,15 +313,15 @@ struct TextPattern {
         }
     }
 
-    /// The ASCII character at this position of the pattern, folded for comparison; nil if it is a wildcard or another
-    /// character.
+    /// The literal character at this position of the pattern, in lower case for `LIKE`. Nil for a wildcard or a
+    /// non-ASCII character.
     private func letter(at byteIndex: Int) -> UInt8? {
         var end = byteIndex
         guard case .character(let character) = part(&end), character < 0x80 else { return nil }
         return letter(UInt8(character))
     }
 
-    /// Folds a byte for comparison.
+    /// Converts A to Z to lower case for `LIKE`. `GLOB` is case-sensitive, so its bytes stay unchanged.
     private func letter(_ byte: UInt8) -> UInt8 {
         style == .like && byte >= 0x41 && byte <= 0x5A ? byte | 0x20 : byte
     }

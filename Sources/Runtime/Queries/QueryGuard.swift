@@ -15,10 +15,11 @@ enum QueryStop: Error, Sendable {
 final class QueryGuard: @unchecked Sendable {
     /// The client's limits for the whole query.
     private let limits: QueryLimits
-    /// The node's limits for one pass. Only live queries run in more than one pass.
+    /// The node's limits for one pass, that is, one execution of the statement. Only a live query has several passes:
+    /// it runs again when new messages arrive.
     private let (passRowLimit, passByteLimit): (Int, Int)
     private let isCancelled = Atomic(false)
-    /// The exceeded time limit in milliseconds; 0 if none is exceeded.
+    /// The time limit that the query has exceeded, in milliseconds; 0 if it has exceeded none.
     private let exceededTime = Atomic<Int64>(0)
     /// Used only by the thread that runs the query.
     var figures = QueryFigures()
@@ -46,7 +47,7 @@ final class QueryGuard: @unchecked Sendable {
         if time > 0 { throw .limit(.time(.milliseconds(time))) }
     }
 
-    /// Checks regularly, in loops over messages or texts, whether the query must stop.
+    /// Checks whether the query must stop, once per MiB of work. Call it in loops over messages or text.
     ///
     /// - Parameter work: the approximate number of bytes processed since the last call.
     func step(_ work: Int = 1_024) throws(QueryStop) {

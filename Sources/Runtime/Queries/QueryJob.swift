@@ -9,7 +9,8 @@ import Synchronization
 /// Slices run one at a time on the service's threads. Other threads can only schedule a slice. The properties that are
 /// not in `control` are used only by the slices.
 ///
-/// Backpressure: a client has a credit of one chunk. The query pauses until the client has read that chunk.
+/// Backpressure: the query sends one chunk at a time. It sends the next only after the client has read the previous one
+/// and ``resume()`` is called.
 final class QueryJob: QueryHandle, @unchecked Sendable {
     /// Rows are sent after this delay even if the chunk is not full: 200 ms.
     private static let flushDelay: Duration = .milliseconds(200)
@@ -32,11 +33,11 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         var isOver = false
         /// Ends the query after the client's time limit.
         var timer: Scheduled<Void>?
-        /// Ends the query after the node's time limit for one pass.
+        /// Ends the query if one pass (one execution of the statement) exceeds the node's time limit.
         var passTimer: Scheduled<Void>?
     }
 
-    // Used only by the slices.
+    // Only the time slices use the properties below.
     private var plan: QueryPlan?
     private var rows: [QueryRow] = []
     private var bytes = 0
@@ -73,8 +74,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         guardian.figures.sources = task.topics.map { QueryFigures.Source(topic: $0.name) }
     }
 
-    /// The effective limits: the lower of the client's and the node's. For a live query, the node's limits apply to
-    /// each pass.
+    /// Returns the time and byte limits in effect: normally the lower of the client's limit and the node's. A live
+    /// query keeps the client's limits, because the node's apply separately to each pass.
     private static func limits(of query: Query, _ settings: QuerySettings) -> QueryLimits {
         var limits = query.limits
         let (time, bytes) = (limits.time ?? settings.time, limits.bytes ?? settings.bytes)
@@ -177,7 +178,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return plan
     }
 
-    /// The number of bytes of each column name that do not count towards the size of a chunk.
+    /// A column name counts towards the size of a chunk only with the bytes beyond this length.
     private static let uncountedNameBytes = 32
 
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }
@@ -274,7 +275,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         memory.release(remembered.bytes)
         (remembered, current) = (current, RememberedRows())
         let now = LinkClock.now()
-        // Slow passes are repeated less often.
+        // Pause for at least four times as long as the pass took, so that slow queries run less often.
         nextPass = now + max(service.settings.liveInterval, (now - passBegan) * 4)
         try plan.finishPass()
         isWaitingForMessages = true

@@ -10,7 +10,7 @@ final class QueryPlan {
     let columns: [QueryColumn]
     /// Whether each result row comes from exactly one message. If so, the statement also selects `originColumns`.
     let hasOrigin: Bool
-    /// Whether new messages can be evaluated without the earlier ones.
+    /// Whether a live query can process new messages without reading the earlier ones again.
     let isIncremental: Bool
     private let database: QueryDatabase
     private let source: QuerySource
@@ -20,7 +20,7 @@ final class QueryPlan {
     private let asksForMessages: Bool
     private let isCompound: Bool
 
-    /// The extra columns of a statement whose rows are messages.
+    /// The columns that identify the message behind a row. They are added to the statement if `hasOrigin` is true.
     private static let originColumns = ["_offset", "_partition", "_timestamp", "__keysize", "__valuesize"]
 
     init(
@@ -80,7 +80,7 @@ final class QueryPlan {
         rowBytes = settings.rowBytes
     }
 
-    /// Table names in SQL are case-insensitive, topic names are not.
+    /// Refuses topics whose names differ only in case. Topic names are case-sensitive, but SQL table names are not.
     private static func refuseSimilarNames(_ topics: [TopicDefinition]) throws(QueryStop) {
         var seen: [String: String] = [:]
         for topic in topics.map(\.name.text) {
@@ -122,7 +122,8 @@ final class QueryPlan {
         var columns: [QueryColumn] = []
         var taken: Set<String> = []
         var counts: [String: Int] = [:]
-        /// The field names used by earlier columns that hold whole messages.
+        /// The field names that are already taken by earlier columns. Only columns that hold a whole message add names
+        /// here.
         var keys: Set<String> = []
         for (name, origin) in zip(names, origins) {
             let column = origin.map { tables[$0.table].columns[$0.column] }
@@ -162,7 +163,7 @@ final class QueryPlan {
         guard let origin = origins[column], !isCompound || columns[column].role != .plain else { return value }
         let table = tables[origin.table]
         let restored = table.kinds[origin.column].restored(value)
-        // Lenses needs the key's JSON type.
+        // Lenses clients expect the key with its JSON type, so parse it.
         guard asksForMessages, table.columns[origin.column].column == .key, case .text(let text) = restored,
             let key = try? JSONView(parsing: Array(text.utf8))
         else { return restored }

@@ -1,22 +1,23 @@
 /// The limits for queries on a node.
 package struct QuerySettings: Sendable {
-    /// The maximum duration of a query, including the time that the client takes to read; for a live query, of each
-    /// pass. Default 60 s.
+    /// The maximum duration of a query, including the time that the client takes to read the result. A live query runs
+    /// again when new messages arrive, and the limit applies to each run separately. Default 60 s.
     package var time: Duration = .seconds(60)
-    /// The maximum number of rows in a result; for a live query, in each pass. Default 1,000,000.
+    /// The maximum number of rows in a result. A live query may produce this many each time it runs. Default 1,000,000.
     package var rows = 1_000_000
-    /// The maximum size of the messages that a query reads; for a live query, in each pass. Default 1 GiB.
+    /// The maximum total size of the messages that a query reads. A live query may read this much each time it runs.
+    /// Default 1 GiB.
     package var bytes = 1 << 30
     /// The maximum number of active queries on the node, including those that wait for their client or for messages.
     /// Default 64.
     package var queries = 64
     /// The maximum number of active queries per user. Anonymous clients are counted by address. The limit is a quarter
-    /// of the node's limit, but at least 4, which is what one connection can run.
+    /// of the node's limit, but at least 4, because a single connection may run 4 queries.
     var queriesPerUser: Int { max(4, queries / 4) }
     /// The number of queries that run at the same time. The others wait for their turn. Default 2.
     package var turns = 2
-    /// The maximum memory of all queries together: SQLite's allocations and the messages and rows that are kept.
-    /// Default 256 MiB.
+    /// The maximum memory of all queries together. It covers SQLite's allocations, and the messages and rows that
+    /// queries hold outside SQLite. Default 256 MiB.
     package var memory = 256 << 20
     /// The maximum memory of the queries of one user. Default 128 MiB.
     package var memoryPerUser = 128 << 20

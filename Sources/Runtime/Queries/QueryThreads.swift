@@ -16,7 +16,7 @@ final class QueryThreads: Sendable {
 
     private struct State {
         var count = 0
-        /// Waiting threads that no work has been assigned to.
+        /// The number of threads that are waiting for work.
         var idle = 0
         var work: [@Sendable () -> Void] = []
     }
@@ -82,7 +82,7 @@ final class QueryTurns: Sendable {
     private static let timeout: Duration = .milliseconds(100)
 
     private struct State {
-        /// The queries that have a turn, and when it began.
+        /// The queries that currently have a turn, each with the time at which its turn began.
         var turns: [ObjectIdentifier: MonotonicTime] = [:]
         var waiting: [Waiting] = []
         var count: UInt64 = 0
@@ -120,7 +120,7 @@ final class QueryTurns: Sendable {
         }
     }
 
-    /// Gives up the query's turn and waits for a new turn, if its time is up and other queries are waiting.
+    /// If the query's time is up and other queries are waiting, ends its turn and waits for a new one.
     func yield(_ query: ObjectIdentifier, of share: QueryShare) {
         let isOver = state.withLock { state in
             guard let start = state.turns[query] else { return true }

@@ -37,14 +37,14 @@ enum TopicColumn: Equatable {
     /// Whether every topic has a column with this name.
     static func isCommon(_ name: String) -> Bool { common.contains { $0.name.isSameSQLName(as: name) } }
 
-    /// The names of the same columns in Lenses.
+    /// The names that Lenses uses for some of the common columns.
     static let metadata: [(name: String, column: TopicColumn)] = [
         ("_meta.offset", .offset), ("_meta.partition", .partition), ("_meta.timestamp", .timestamp),
         ("_meta.__keysize", .keySize), ("_meta.__valuesize", .valueSize),
     ]
 }
 
-/// A value for SQLite, without a copy of its bytes.
+/// A value to pass to SQLite. Text is stored as a slice, to avoid copying it.
 enum ColumnValue {
     case null
     case bool(Bool)

@@ -22,7 +22,7 @@ final class TopicCursor {
         try advance()
     }
 
-    /// Looks up the rows that may have a value in a column.
+    /// Starts to iterate over the rows whose `column` may equal `value`.
     func lookUp(_ value: ColumnValue, in column: Int) throws(QueryStop) {
         guard let index = try table.index(over: column) else { return try scan(from: nil, until: nil) }
         topicScan = nil

@@ -117,8 +117,8 @@ enum TopicModule {
         if let (constraintIndex, column) = lookup(info, topic) {
             info.pointee.aConstraintUsage[constraintIndex].argvIndex = 1
             info.pointee.idxNum = looksUp | column << 8
-            // Lookups are cheap, because the index is built only once. The cost still grows with the topic's size, to
-            // reflect the index's memory.
+            // Lookups are cheap, because the index is built only once. The cost still grows with the topic's size,
+            // because a larger index needs more memory.
             info.pointee.estimatedCost = 10 + rows * rows.squareRoot() / 1_000
             info.pointee.estimatedRows = sqlite3_int64(max(1, rows / 1_000))
             return SQLITE_OK

@@ -4,7 +4,8 @@ import Model
 
 /// Reads a topic's messages page by page, ordered by time and origin.
 struct TopicScan {
-    /// The size of the first page and the maximum size. Pages grow, so that queries for few rows read little.
+    /// The size of the first page and the maximum size. Pages start small and grow, so a query that needs only a few
+    /// rows reads little data.
     private static let firstPage = 128
     private static let largestPage = 8_192
 
@@ -115,7 +116,7 @@ struct TopicScan {
         return isThere ? found : .gone
     }
 
-    /// Whether the viewer may see a message. For a table, also whether the row is not deleted.
+    /// Whether the viewer may see a message. Deleted table rows are hidden from everyone.
     private static func isShown(
         _ bytes: UnsafeRawBufferPointer, _ slices: MessageSlices, to viewer: Principal?
     ) -> Bool {

@@ -6,7 +6,7 @@ import Model
 final class TopicTable {
     /// The number of recent messages from which the topic's fields are collected.
     static let sample = 1_000
-    /// The number of messages that are read first; most fields occur in them.
+    /// The number of recent messages that are searched for a field first. This small sample usually contains it.
     private static let smallSample = 16
 
     let definition: TopicDefinition
@@ -25,8 +25,8 @@ final class TopicTable {
     private var known: [Int: TopicFields] = [:]
     /// Whether the messages that are read count against the query's limits.
     private(set) var countsMessages = true
-    /// The query sees only messages after `base` and up to the local sequence `through`. Both stay the same during a
-    /// pass.
+    /// The query sees only messages after `base` and up to the local sequence `through`. Both stay the same during one
+    /// execution of the statement (a pass).
     var base = Cursor()
     var through: UInt64
     /// The cursor up to which a live query has read.
@@ -142,7 +142,7 @@ final class TopicTable {
                     Column(name: title, title: title, column: rest.remove(at: index).column, isVisible: true))
                 continue
             }
-            // Another column has the same name, or one that SQLite considers equal.
+            // Add a number to the name if another column already has it, ignoring case as SQLite does.
             var name = title
             var number = 1
             while !taken.insert(name.foldedSQLName).inserted {

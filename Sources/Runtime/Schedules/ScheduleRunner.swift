@@ -63,12 +63,12 @@ final class ScheduleRunner: Sendable {
 
     private func fire(_ firing: Scheduler.Firing) async {
         var outcome = await attempt(firing)
-        // Retry temporary failures until the catch-up window for missed runs ends. The message has an id, so it is
-        // published only once.
+        // Retry temporary failures for as long as a missed run may still be made up (`Scheduler.makeUp`). The message
+        // has an id, so it is published only once.
         while outcome.refusal?.isTemporary == true, firing.schedule.action.isMadeUpFor,
             engine.settings.clock().wall < firing.due + Scheduler.makeUp
         {
-            // The node that takes the schedule over will run it.
+            // If this node is stopping, leave the run to the node that takes over the schedule.
             if engine.isStopping.load(ordering: .relaxed) { return }
             do { try await Task.sleep(for: .seconds(1)) } catch { return }
             outcome = await attempt(firing)

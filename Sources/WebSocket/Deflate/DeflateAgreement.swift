@@ -57,11 +57,12 @@ package struct DeflateAgreement: Equatable, Sendable {
 /// The compression window: the maximum distance of a back-reference. There are only two sizes, so that receivers can
 /// share compressed messages.
 package enum DeflateWindow: UInt8, Sendable, CaseIterable {
-    /// 4 KiB, for every client that accepts it. Most chat messages are shorter, and a larger window makes compression
-    /// slower.
+    /// 4 KiB, used for every client that accepts this size. Most chat messages are shorter than 4 KiB, and a larger
+    /// window makes compression slower.
     case standard = 12
-    /// 512 bytes, for clients with a smaller window. zlib does not support the minimum of 256 bytes (8 bits). But with
-    /// 9 bits its back-references reach at most 250 bytes (`MAX_DIST` in deflate.h), which fits an 8-bit window.
+    /// 512 bytes, for clients with a smaller window. A client may ask for as little as 256 bytes (8 bits), which zlib
+    /// does not support. Using 9 bits is still safe: zlib's back-references then reach at most 250 bytes (`MAX_DIST` in
+    /// deflate.h).
     case narrow = 9
 
     /// Selects the largest window that fits within the client's window of `bits` bits.

@@ -48,8 +48,8 @@ package struct Deflater: ~Copyable {
         }
     }
 
-    /// The maximum number of bytes that a flush adds to zlib's bound: an empty stored block, and padding to the next
-    /// byte.
+    /// The maximum number of bytes that a flush writes beyond the size that `deflateBound` returns: an empty stored
+    /// block, and padding to the next byte.
     private static let flushRoom = 16
 
     private mutating func openStream() -> UnsafeMutablePointer<z_stream> {

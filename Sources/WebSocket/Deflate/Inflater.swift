@@ -72,16 +72,16 @@ final class Inflater {
             default: isBroken = true
             }
             let count = room - Int(stream.pointee.avail_out)
-            // Returns the bytes before the error first, so that the result does not depend on how the stream was split
-            // into reads.
+            // If zlib produced bytes before an error, return them now and throw on the next call. This way, the result
+            // does not depend on how the stream was split into reads.
             if count > 0 || (!isBroken && !isAtEnd) { return UnsafeRawBufferPointer(start: output, count: count) }
         }
     }
 
     /// Appends the tail after the last byte of the message. Then ``decompress(atMost:)`` returns the last bytes.
     ///
-    /// Also accepts peers that end a message with a final block instead of an empty one, and empty messages without any
-    /// bytes.
+    /// No tail is appended if the message has no bytes, or if the peer ended it with a final deflate block. Both cases
+    /// are accepted.
     func appendTail() {
         guard !isAtEnd, inputCount > 0 else { return }
         Self.tail.withUnsafeBytes { _ = copyInput($0, .none) }

@@ -19,7 +19,7 @@ package struct MaskingKey: Equatable, Sendable {
     /// The key of an unmasked frame.
     static let none = MaskingKey(word: 0)
 
-    /// Returns the key for the payload after the first `count` bytes.
+    /// Returns the key, rotated so that it applies from byte `count` of the payload.
     @inline(__always)
     func advanced(by count: Int) -> MaskingKey {
         let shift = UInt32(truncatingIfNeeded: count & 3) &* 8

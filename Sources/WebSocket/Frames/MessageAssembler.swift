@@ -1,8 +1,8 @@
 /// Assembles messages from the bytes of a WebSocket connection, in one pass. Rejects violations of RFC 6455.
 ///
 /// The result does not depend on how the stream is split into reads. Memory is bounded: at most one incomplete message
-/// of `messageLimit` bytes plus a quarter, one control payload and one header. Buffers grow with the bytes that arrive,
-/// not with the length declared in a header. An incomplete compressed message (RFC 7692) needs about 48 KiB more. The
+/// of 1.25 × `messageLimit` bytes, one control payload and one header. Buffers grow with the bytes that arrive, not
+/// with the length declared in a header. An incomplete compressed message (RFC 7692) needs about 48 KiB more. The
 /// message limit applies to decompressed bytes, and nothing is decompressed beyond it.
 package struct MessageAssembler: ~Copyable {
     /// The default size limit of a message: 1 MiB.

@@ -8,7 +8,8 @@ package enum MessageEvent: Equatable, Sendable {
     case ping([UInt8])
     /// A pong, with or without a preceding ping.
     case pong([UInt8])
-    /// The peer closes the connection, with an allowed code or none. No events follow.
+    /// The peer is closing the connection. `code` is a valid close code, or `nil` if the peer sent none. No events
+    /// follow.
     case close(code: CloseCode?, reason: String)
 
     /// The length of a text or binary message; 0 for other events.

@@ -96,9 +96,9 @@ struct OpenMessage: ~Copyable {
 }
 
 extension [UInt8] {
-    /// Grows the buffer if it is too small. Reserves twice the needed size, or less if only `expected` more bytes will
-    /// arrive. Always reserves at least 25 % extra, so that a message of many small fragments is not copied for each
-    /// fragment.
+    /// Grows the buffer if it is too small. Reserves twice the needed size, or just enough for the `expected` remaining
+    /// bytes if that is less. Always reserves at least 25 % extra, so that a message of many small fragments is not
+    /// copied for each fragment.
     mutating func makeRoom(for added: Int, expecting expected: Int) {
         let needed = count + added
         guard capacity < needed else { return }

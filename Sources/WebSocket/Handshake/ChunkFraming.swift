@@ -2,7 +2,7 @@
 struct ChunkFraming {
     private enum State {
         case size(digits: Int)
-        /// After the size. Chunk extensions are ignored.
+        /// The rest of the line after the chunk size. Any chunk extensions in it are ignored.
         case sizeExtension
         case sizeFeed
         case data

@@ -8,7 +8,8 @@ package struct ClientHandshake: Sendable {
         case responseInvalid(HeadError)
         /// The status of the response is not 101.
         case refused(status: Int)
-        /// The response has no valid `Sec-WebSocket-Accept`, which proves that the server has read the request.
+        /// The response has no valid `Sec-WebSocket-Accept`. A server sends this header to prove that it has read the
+        /// request.
         case acceptWrong
         /// The server chose a subprotocol or extension that the client did not offer.
         case notOffered(String)

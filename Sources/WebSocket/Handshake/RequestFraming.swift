@@ -93,7 +93,7 @@ package struct RequestFraming: Sendable {
         return .unclear
     }
 
-    /// Returns the state after a head (RFC 9112 §6.3).
+    /// Determines from a request's head how its body is framed, and returns the matching state (RFC 9112 §6.3).
     private static func body(of head: RequestHead) throws(RequestProblem) -> State {
         let codings = head.fields.all("Transfer-Encoding")
         let lengths = head.fields.all("Content-Length")

@@ -2,10 +2,10 @@ import RoostClient
 
 /// When a command stops trying to connect.
 enum RetryPolicy {
-    /// Stop whenever no address is reachable.
+    /// Stop as soon as none of the addresses is reachable, even if the command was connected before.
     case untilUnreachable
-    /// Stop if no address is reachable before the first session. Once the command has had a session, it waits for the
-    /// nodes to come back.
+    /// Stop if none of the addresses is reachable at the start. After the first successful connection, keep retrying
+    /// until the nodes come back.
     case untilConnected
 }
 

@@ -11,8 +11,8 @@ enum NodeClients {
         let living = (status["members"]?.elements() ?? []).filter {
             $0["state"]?.string == "alive" || $0["state"]?.string == "suspect"
         }
-        // A single node may not be reachable at its advertised address, for example in a container. Use the address
-        // that the user gave.
+        // If there is only one live node, use the address that the user gave. The node's advertised address may be
+        // unreachable, for example if it runs in a container.
         guard living.count > 1 else { return [(status["node"]?["name"]?.string ?? "?", first)] }
         return try living.map { member in
             let address = try client.address(of: member)

@@ -34,7 +34,7 @@ struct RESTClient {
         return try read(status, bytes, from: address)
     }
 
-    /// The bytes of a response that is not JSON.
+    /// Sends a GET request and returns the response body without parsing it as JSON.
     func bytes(_ path: String) async throws(CommandFailure) -> [UInt8] {
         let (status, bytes, address) = try await send(.GET, path, nil)
         guard (200..<300).contains(status) else {

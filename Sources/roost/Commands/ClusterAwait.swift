@@ -39,10 +39,10 @@ extension ClusterCommand {
 
 /// Checks whether every cluster member has replicated all records that existed when the check started.
 private struct CatchingUp {
-    /// The minimum number of members. Nodes that have just started know only themselves.
+    /// The minimum number of members to wait for. It is needed because a node that has just started lists only itself.
     let fewest: Int
-    /// The highest synced position of every journal on any member, measured when all members responded for the first
-    /// time.
+    /// The position that every member must reach in each journal: the highest that any member had synced. It is fixed
+    /// in the first check that all members answer.
     private var target: [String: UInt64]?
 
     init(fewest: Int) { self.fewest = fewest }
@@ -57,7 +57,8 @@ private struct CatchingUp {
                 guard state == "alive" else { return "\(name) is \(state)" }
                 let address = try client.address(of: member)
                 let rest = RESTClient(addresses: [address], token: client.bearer)
-                // A drained node still replicates, and operators drain a node before they stop it.
+                // Accept a drained node even though it is not ready. It still replicates, and operators drain a node
+                // before they stop it.
                 if let reason = try await rest.unreadiness(), reason != OperatorDrain.reason {
                     return "\(name) is not ready: \(reason)"
                 }

@@ -76,7 +76,7 @@ private func line(for event: JSONView, isFollowing: Bool) -> String? {
     case "more": what = "\(column(type))\(count) subscribers on \(node) are not listed: use --user to see one"
     case "left-out": what = "\(column(type))\(count) events: there were too many"
     case "ready": return isFollowing ? "Tracing new messages. Press Ctrl-C to stop." : nil
-    // Print a line only if a message has not arrived at a node.
+    // Arrivals at a node are not printed. Only a failure to arrive gets a line.
     case "arrived": return nil
     default: what = "\(column(type))\(topic)\(reason)"
     }

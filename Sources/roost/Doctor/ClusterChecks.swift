@@ -18,7 +18,7 @@ struct ClusterChecks: Sendable {
         let name: String
         let id: String
         let state: String
-        /// Whether the first node can replicate to this member.
+        /// Whether the node that was asked for the member list can replicate to this member.
         let isConnected: Bool
         let address: ServerAddress?
         /// Why this member does not accept messages; nil if it accepts them.
@@ -40,7 +40,8 @@ struct ClusterChecks: Sendable {
         let members = (status["members"]?.elements() ?? []).filter { $0["state"]?.string != "left" }
         let found = members.map { member in
             let id = member["id"]?.string ?? ""
-            // For the first node, use the given address: it may differ from the one that the node announces.
+            // For the node that returned the member list, use the address that the user gave. It may differ from the
+            // address that the node advertises.
             let isFirst = id == status["node"]?["id"]?.string
             return Node(
                 name: member["name"]?.string ?? "?", id: id, state: member["state"]?.string ?? "?",
@@ -223,7 +224,7 @@ extension ClusterChecks.Node {
                 return (NodeMetrics(text), begin, secondsSince1970())
             }
             node.metrics = metrics
-            // The clock was read at some time between the request and the response.
+            // The member read its clock at some point between our request and its response.
             node.lead = metrics.values("roost_clock_seconds").first.map { $0 - end...$0 - begin }
         } catch {
             node.failure = (error as? CommandFailure)?.sentence ?? "\(error)"

@@ -1,6 +1,6 @@
-/// What the feed adds to the source database: a change table with the keys of changed rows, three triggers per
-/// published table that write to the change table, and a table with the feed's id. The feed adds them only with the
-/// operator's permission.
+/// The tables and triggers that the feed adds to the source database. The change table lists the keys of changed rows.
+/// Each published table gets three triggers that write to the change table. A second table holds the feed's id. The
+/// feed adds them only with the operator's permission.
 struct ChangeTable {
     let file: SQLiteFile
 

@@ -3,8 +3,8 @@ import Model
 /// Publishes a database: compares its tables with their topics once, then publishes changes.
 ///
 /// The topics are the only record of what was published. At each start, and after a schema change, the feed compares
-/// each table with its topic and publishes the differences. So nothing is lost or published twice, whatever happened
-/// meanwhile. Changes are deleted from the database after their rows have been acknowledged.
+/// each table with its topic and publishes the differences. So nothing is lost or published twice, even if the database
+/// changed while the feed was stopped. Changes are deleted from the database after their rows have been acknowledged.
 final class Feed {
     private let file: SQLiteFile
     private let changes: ChangeTable
@@ -16,10 +16,10 @@ final class Feed {
     private var (schema, comparedSchema): (Int64, Int64) = (-1, -1)
     private var id = ""
     private var warned: Set<String> = []
-    /// The latest change that each table's last comparison included.
+    /// For each table, the number of the latest change that its last comparison covered.
     private var comparedThrough: [String: Int64] = [:]
-    /// The latest change that each published row already reflects. A row that is read during a backlog also reflects
-    /// changes from later batches.
+    /// For each published row, the number of the latest change that it includes. The feed reads a row's current value,
+    /// so that value may include changes that are still waiting in later batches.
     private var publishedThrough: [RowKey: Int64] = [:]
 
     /// The options that the operator chose.

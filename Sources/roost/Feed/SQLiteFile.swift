@@ -44,7 +44,7 @@ final class SQLiteFile {
             try run("COMMIT")
             return result
         } catch {
-            // Keep the first error.
+            // Ignore the result of the rollback, so that the caller sees the original error.
             sqlite3_exec(handle, "ROLLBACK", nil, nil, nil)
             throw error
         }

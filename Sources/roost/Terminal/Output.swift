@@ -51,7 +51,8 @@ func table(_ rows: [[String]]) -> [String] {
 func table(of objects: [JSONView], fields: [String]) -> [String] {
     func cell(_ value: JSONView?) -> String {
         guard let value, !value.isNull, value.string != "" else { return "-" }
-        // Clients choose these texts. Control characters would be commands to the terminal.
+        // Replace control characters. These texts come from clients, and the terminal would interpret such characters
+        // as commands.
         let text = value.string ?? String(decoding: value.bytes, as: UTF8.self)
         return text.unicodeScalars.map { $0.properties.generalCategory == .control ? "?" : String($0) }.joined()
     }

@@ -26,8 +26,8 @@ struct LastHour {
         }
     }
 
-    /// The activity as a table, oldest minute first. Every node counts all published messages, but only its own
-    /// deliveries.
+    /// The activity as a table, oldest minute first. Each node counts all of the cluster's published messages, so the
+    /// table shows the highest count. Each node counts only its own deliveries, so the table adds them up.
     var lines: [String] {
         var rows = [["TIME (UTC)", "PUBLISHED/S", "DELIVERED/S", "CONNECTIONS"]]
         for (time, nodes) in minutes.sorted(by: { $0.key < $1.key }) {

@@ -6,11 +6,11 @@ import Model
 /// write is stored on a majority of the nodes. So once a majority has answered, at least one of those nodes has the
 /// write.
 struct ConsumerClaim {
-    /// How often a claim asks the nodes that it could not ask before.
+    /// The interval at which a claim retries the nodes that it has not been able to ask.
     static let retry: Duration = .milliseconds(250)
     /// How long a claim waits for a node that appears reachable.
     private static let patience: Duration = .seconds(3)
-    /// How long a claim waits for a majority. It then fails.
+    /// A claim fails if no majority has answered within this time.
     private static let timeout: Duration = .seconds(5)
 
     /// The request to open the consumer; nil if the claim is for a cleanup.

@@ -24,11 +24,11 @@ struct ConsumerDirectory {
     private var peers = Peers()
     private var holders: [ConsumerKey: Holder] = [:]
     private var claims: [ConsumerKey: ConsumerClaim] = [:]
-    /// Inquiries of other nodes that wait for a holder to close, or for the table to load.
+    /// Inquiries from other nodes that cannot be answered until a holder has closed or the table has loaded.
     private var inquiries: [ConsumerKey: [ConsumerMessage.Inquiry]] = [:]
     private var groupsWithMembers: Set<ConsumerKey> = []
     private var reviews = ReviewQueue()
-    /// Writes whose holders must be told when they are replicated.
+    /// Pending writes. When a write is replicated, the consumer's holder must be notified.
     private var writes: [(holder: ConsumerAddress, sequence: UInt64)] = []
 
     private struct Holder {
@@ -65,7 +65,7 @@ struct ConsumerDirectory {
 
     // MARK: The table
 
-    /// Reads the table from the log. Nothing is opened until that is done.
+    /// Reads the table from the log. No consumer is opened until that is done.
     mutating func load(_ topics: Topics, _ turn: inout Turn) {
         reviews.postponeTakeovers(until: turn.now.monotonic + settings.firstTakeover)
         loader = ConsumerTableLoader(settings: settings)
@@ -294,7 +294,8 @@ struct ConsumerDirectory {
         }
         guard let record = table[key], let time = nextDeadline(of: record, at: now) else { return }
         let writer = record.version.writer
-        // The live node with the lowest id cleans up after ended runs.
+        // Normally, the node that wrote the record cleans it up. If that node's run has ended, the live node with the
+        // lowest id does.
         guard writer == ledger.origin || peers.runs.allSatisfy({ $0 != writer && $0 >= ledger.origin }) else { return }
         guard time <= now else { return reviews.schedule(key, after: time - now, &turn) }
         if writer == ledger.origin { return cleanUp(record, &turn) }

@@ -35,7 +35,8 @@ package struct ConsumerRecord: Sendable {
         /// A connection holds the consumer, on the node that wrote this record.
         case held
         case released
-        /// The consumer has expired or was discarded. The record only hides older ones.
+        /// The consumer has expired or was discarded. The record is kept only so that older records do not take effect
+        /// again.
         case ended
     }
 
@@ -46,7 +47,7 @@ package struct ConsumerRecord: Sendable {
     /// The term in which the consumer was created.
     let generation: UInt64
     var status: Status
-    /// When the consumer got its status.
+    /// When `status` last changed.
     var since: WallTime
     var expiry: Duration
     var will: StoredWill?
@@ -73,7 +74,7 @@ package struct ConsumerSnapshot: Sendable {
 
 /// A last will that has passed all checks. Any node can publish it.
 struct StoredWill: Sendable {
-    /// It has a message id, so subscribers receive it once even if two nodes publish it.
+    /// The message to publish. It has a message id, so subscribers receive it only once even if two nodes publish it.
     let draft: Draft
     let delay: Duration
     /// The generation of the topic for which the permission was checked.

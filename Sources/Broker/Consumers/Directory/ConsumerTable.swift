@@ -15,7 +15,7 @@ struct ConsumerTable {
     private let ledger: any Ledger
     private let limit: Usage
     private let ownPrefix: String
-    /// For each consumer, its records by row.
+    /// The records of each consumer, keyed by the name of the row that holds them.
     private var records: [ConsumerKey: [String: ConsumerRecord]] = [:]
     private var keysOfRows: [String: ConsumerKey] = [:]
     /// This node's rows that are empty.
@@ -80,8 +80,8 @@ struct ConsumerTable {
 
     /// When this node can clear its row for a consumer; nil if there is no such row, or if the row is still needed.
     ///
-    /// The record of an ended consumer hides older records, so it stays while another row has one. It also stays for at
-    /// least `grace`, because an older record may still arrive from a peer.
+    /// The record of an ended consumer overrides older records, so it stays as long as another row holds an older
+    /// record. It also stays for at least `grace`, because an older record may still arrive from a peer.
     func clearingTime(of key: ConsumerKey, grace: Duration) -> WallTime? {
         guard let row = ownRow(of: key), let rows = records[key], let own = rows[row] else { return nil }
         if rows.values.contains(where: { $0.version > own.version }) { return WallTime(milliseconds: 0) }
@@ -94,7 +94,8 @@ struct ConsumerTable {
         return false
     }
 
-    /// A crash can leave a node with two rows for a consumer. The older one is then overwritten or cleared first.
+    /// Returns this node's row for a consumer. If a crash has left two rows, returns the older one, so that it is
+    /// overwritten or cleared first.
     private func ownRow(of key: ConsumerKey) -> String? {
         records[key]?.filter { $0.key.hasPrefix(ownPrefix) }.min { $0.value.version < $1.value.version }?.key
     }

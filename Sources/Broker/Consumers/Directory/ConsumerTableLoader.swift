@@ -5,7 +5,8 @@ struct ConsumerTableLoader {
     private let settings: ShardSettings
     private var cursor = Cursor()
     private var after: UInt64 = 0
-    /// The newest version of each row so far. A page can be older than a row that has arrived live.
+    /// The rank of the newest version seen for each row. A page from the log can contain an older version than the live
+    /// stream has already delivered.
     private var ranks: [String: RowRank] = [:]
     private(set) var isFinished = false
 

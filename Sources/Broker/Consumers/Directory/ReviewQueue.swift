@@ -39,7 +39,8 @@ struct ReviewQueue {
     /// Gives the nodes time to agree on who is alive.
     mutating func postponeTakeovers(until time: MonotonicTime) { takeoversAt = max(takeoversAt, time) }
 
-    /// Whether this node may clean up after another run now. If not, the consumer is reviewed again later.
+    /// Whether this node may now clean up a consumer left behind by a node run that has ended. If not, schedules
+    /// another review.
     mutating func allowsTakeover(of key: ConsumerKey, runningClaims: Int, _ turn: inout Turn) -> Bool {
         let delay = runningClaims < Self.claimLimit ? takeoversAt - turn.now.monotonic : .seconds(1)
         if delay > .zero { schedule(key, after: delay, &turn) }

@@ -15,7 +15,7 @@ struct ConsumerGroups {
         _modify { yield &groups[key] }
     }
 
-    /// Announces a member on this loop, or its new permissions.
+    /// Announces a member that is on this loop. Also called again when the member's permissions change.
     mutating func announce(_ key: PresenceKey, user: String, state: [UInt8], _ turn: inout Turn) {
         let since = announced[key] ?? turn.now.wall
         if announced.updateValue(since, forKey: key) == nil { counts.add(to: key, user: user) }
@@ -49,7 +49,7 @@ struct ConsumerGroup {
     private let key: ConsumerKey
     private var members: [String: SharingMember] = [:]
     private var counts = AnnouncementCounts<String>()
-    /// No node is preferred, so that members on all nodes get a share.
+    /// Balances messages across the members. It prefers no node, so that members on all nodes get a share.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
     /// The dispatcher, if this loop runs it.
@@ -107,7 +107,7 @@ struct ConsumerGroup {
         for member in members.values { turn.send(.admitted(member.address.id, group: key), to: member.address) }
     }
 
-    /// Forgets the dispatcher, and schedules a check whether this loop must open it again.
+    /// Forgets the dispatcher, and schedules a check that reopens it if this loop should still run it.
     mutating func dispatcherClosed(retryAfter delay: Duration, _ turn: inout Turn) {
         (dispatcher, isStarted) = (nil, false)
         for name in members.keys.sorted() { loads.edit(name) { $0.load = 0 } }

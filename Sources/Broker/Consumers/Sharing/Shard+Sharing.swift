@@ -91,7 +91,7 @@ extension Shard {
         serve(dispatcher, &turn)
     }
 
-    /// Opens a group's dispatcher if its oldest member is on this loop, and closes it otherwise.
+    /// Opens a group's dispatcher if the group's oldest member is on this loop. Otherwise, closes the dispatcher.
     mutating func placeDispatcher(of key: ConsumerKey, _ turn: inout Turn) {
         let (oldest, running) = (sharing[key]?.oldestMember, sharing[key]?.dispatcher.flatMap { consumers[$0] })
         guard let oldest, oldest.address.origin == location.origin, oldest.address.loop == location.loop else {

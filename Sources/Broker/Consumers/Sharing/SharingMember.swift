@@ -7,7 +7,8 @@ struct SharingMember {
     /// The maximum number of unacknowledged messages from this group.
     let window: Int
     let ackTimeout: Duration
-    /// A filter can match topics that only some members may consume. So the dispatcher needs each member's rights.
+    /// The member's permissions. The dispatcher needs them because the filter can match topics that only some members
+    /// may consume.
     let principal: Principal
     /// When the member joined. The presence entry carries this time.
     var since = WallTime(milliseconds: 0)
@@ -28,7 +29,7 @@ struct SharingMember {
 }
 
 extension SharingMember {
-    /// Decodes an announcement; nil if it is not that of a member.
+    /// Decodes an announcement; nil if the event does not describe a group member.
     init?(_ event: PresenceEvent) {
         var reader = ByteReader(event.entry.state)
         func names() throws -> [String] { try reader.listIndices().map { _ in try reader.string() } }

@@ -8,7 +8,7 @@ import Model
 /// (the newcomer) is refused and must exit. Otherwise the earlier process is declared dead, and the new one is
 /// accepted.
 package struct Challenges: Sendable {
-    /// A check whether a process still owns the node id that a newcomer claims.
+    /// Checks whether the process that owns a node id still answers, after a newcomer has claimed that id.
     package struct Challenge: Equatable, Sendable {
         /// The process that owns the id.
         package let incumbent: Run
@@ -77,7 +77,7 @@ package struct Challenges: Sendable {
         return steps.reversed()
     }
 
-    /// Removes and returns the challenge that its incumbent has answered; nil if there is none.
+    /// Processes an incumbent's answer to a ping. Removes and returns the matching challenge; nil if there is none.
     package mutating func acknowledge(_ number: UInt32, from node: NodeID, run: Run) -> Challenge? {
         challenges.firstIndex { $0.node == node && $0.number == number && $0.incumbent == run }
             .map { challenges.remove(at: $0) }

@@ -39,7 +39,8 @@ package struct ClusterView: Sendable {
 
     // MARK: Changes
 
-    /// Stores a record if it is newer than the known one. If both report the same suspicion, adds the accusers.
+    /// Stores a record if it is newer than the known one. If the two records report the same suspicion, adds `accusers`
+    /// to that suspicion.
     package mutating func merge(_ record: Member, accusers: [NodeID] = [], at now: MonotonicTime) -> Change {
         let known = others[record.id]
         if let known, record.precedence <= known.precedence {

@@ -17,7 +17,7 @@ package struct Prober: Sendable {
     private let settings: MembershipSettings
     private var health: LocalHealth
     private var current: Probe?
-    /// The members to probe next. The last one is probed first.
+    /// The members that remain to be probed in this round. They are taken from the end of the array.
     private var order: [NodeID] = []
     /// When the next probe starts, if none is running.
     private var nextAt: MonotonicTime
@@ -35,7 +35,7 @@ package struct Prober: Sendable {
         var endsAt: MonotonicTime
         /// The members that were asked to ping the target too.
         var relays: [NodeID] = []
-        /// The relays that got no answer either.
+        /// The relays that reported that the target did not answer them.
         var nacks: [NodeID] = []
         /// Whether the target has answered.
         var isAcknowledged = false
@@ -134,7 +134,7 @@ package struct Prober: Sendable {
 ///
 /// 0 is healthy. Each point adds one more interval to the duration of a probe.
 package struct LocalHealth: Sendable {
-    /// From 0 to `maximum`.
+    /// The score ranges from 0 (healthy) to `maximum`.
     package private(set) var score = 0
     private let maximum: Int
 

@@ -2,7 +2,8 @@ import Model
 
 /// The addresses from the configuration at which other nodes may be found.
 ///
-/// This node keeps sending hellos to each address, with exponential backoff, while it knows of no live node there.
+/// This node keeps sending hellos to each address, with exponential backoff, until it knows a live node at that
+/// address.
 package struct Seeds: Sendable {
     private struct Seed: Sendable {
         /// The resolved address.
@@ -11,7 +12,7 @@ package struct Seeds: Sendable {
         var met: NodeID?
         /// When the seed is greeted next, if that is still necessary.
         var nextAt: MonotonicTime
-        /// The backoff after the next hello.
+        /// How long to wait before retrying if the next hello gets no answer.
         var pause: Duration
     }
 

@@ -58,7 +58,8 @@ package struct Suspicions: Sendable {
     }
 }
 
-/// The timer within which a suspected member must refute the suspicion, or be declared dead.
+/// The timer of a suspected member. If the member does not refute the suspicion before the timer expires, it is
+/// declared dead.
 ///
 /// The timeout starts long and shrinks with each independent confirmation (Lifeguard §4.2): max(minimum, maximum −
 /// (maximum − minimum) × log(C + 1) / log(K + 1)) for C of K confirmations.

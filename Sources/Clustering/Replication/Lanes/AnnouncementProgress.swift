@@ -88,8 +88,8 @@ package struct AnnouncementProgress {
         }
     }
 
-    /// Whether a clock reading is due, because the last one was sent at least `interval` ago. If so, marks the reading
-    /// as sent.
+    /// Returns whether `interval` has passed since this node last sent its clock reading. If so, restarts the interval,
+    /// and the caller must send a new reading.
     package mutating func takeClock(after interval: Duration = .zero, at now: MonotonicTime) -> Bool {
         guard now - lastClock >= interval else { return false }
         lastClock = now

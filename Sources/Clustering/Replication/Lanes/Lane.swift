@@ -50,11 +50,12 @@ struct Lane {
 
     // MARK: Time
 
-    /// How long the lane has been silent, inbound or outbound, whichever is longer.
+    /// The time since the peer last sent a frame, or the time that sent frames have waited without an acknowledgement,
+    /// whichever is longer.
     func silence(at now: MonotonicTime) -> Duration { max(now - lastHeard, window.silence(at: now)) }
 
-    /// Whether the peer is reachable, no control item or announcement is queued, and no frame has been in flight for
-    /// `time`.
+    /// Whether the lane has been idle for `time`, with no frames in flight. The peer must also be reachable, and no
+    /// control item or announcement may be queued.
     func isIdle(for time: Duration, at now: MonotonicTime) -> Bool {
         isReachable && control.isEmpty && !told.isPending && window.isIdle(for: time, at: now)
     }
@@ -122,8 +123,9 @@ struct Lane {
         control += LaneItem.start(vector, epoch: epoch, to: peer)
     }
 
-    /// Whether the `control` queue has room. While it is full, this node starts no pulls over the lane. It also cannot
-    /// confirm interest changes, so it drops the peer's interest, which the peer later resends.
+    /// Whether the `control` queue has room. While it is full, this node starts no pulls over the lane. This node also
+    /// cannot confirm the peer's interest changes. If one arrives, it drops its copy of the interest, and the peer
+    /// resends it later.
     func acceptsItems(_ settings: ReplicationSettings) -> Bool { control.count < settings.maximumControlItems }
 
     /// How many bytes may be sent now.
@@ -158,7 +160,7 @@ struct Lane {
 
     /// Encodes a frame with the current acknowledgements.
     ///
-    /// - Parameter sequence: the number of the frame; 0 if the frame may be lost.
+    /// - Parameter sequence: the number of the frame; 0 for an unnumbered frame, which is not resent if it is lost.
     mutating func frame(_ sequence: UInt64, _ body: [UInt8], credit: UInt64) -> [UInt8] {
         let header = LaneFrame(
             version: version, sequence: sequence, received: inbound.received, durable: inbound.durable, credit: credit,

@@ -12,8 +12,8 @@ package struct PeerInterest {
     /// The filters, sorted.
     package var filters: [TopicFilter] { wanted.filters }
 
-    /// Keeps only the high watermarks of topics that the peer does not follow yet. For the topics that it follows,
-    /// messages below the watermark may still be in flight.
+    /// Returns the high watermarks of the topics that the peer does not follow yet. The other topics are left out,
+    /// because messages below their watermarks may still be on their way to the peer.
     package mutating func unwanted(_ marks: [HighWatermark]) -> [HighWatermark] { marks.filter { !wants($0.topic) } }
 
     /// Applies a change since version `base`. If `base` is 0, replaces everything. Ignores the change if `base` is not

@@ -6,7 +6,7 @@ package struct PeerReads {
     private var pulls: [Pull] = []
     private var fetch: Fetch?
     private var repair: Repair?
-    /// Whether a read is still running for a repair request that the peer has replaced.
+    /// Whether a log read is still running for the peer's previous repair request. Its result will be ignored.
     private var hasStaleRepairRead = false
 
     /// A request for another origin's records.
@@ -35,8 +35,8 @@ package struct PeerReads {
 
     // MARK: Requests
 
-    /// Adds a pull. Ignores it if the origin is being pulled already or `limit` pulls are waiting. The peer then asks
-    /// again.
+    /// Adds a pull. Ignores it if the peer is already pulling this origin, or if `limit` pulls are waiting. The peer
+    /// repeats an ignored pull later.
     package mutating func pull(_ origin: Origin, after positions: [UInt64], limit: Int) {
         guard pulls.count < limit, !pulls.contains(where: { $0.origin == origin }) else { return }
         pulls.append(Pull(origin: origin, after: positions))

@@ -13,7 +13,7 @@ package struct ReceiveWindow {
 
     private struct UnsyncedFrame {
         let number: UInt64
-        /// The local sequence number that must be synced.
+        /// The frame is not durable until the log is synced up to this local sequence number.
         let sequence: UInt64
         /// For each slot, the last position in this frame that was refused because earlier records are missing. The
         /// frame becomes durable only after the peer has resent the refused records and this node has synced them.

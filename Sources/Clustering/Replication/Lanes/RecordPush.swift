@@ -27,7 +27,8 @@ package struct RecordPush {
     private var preparedThrough: UInt64 = 0
     /// How many reads were running when the push restarted. Their results are ignored.
     private var staleReads = 0
-    /// Whether this pass over the log has skipped records that are no longer retained. Reset at the end of the log.
+    /// Whether the push has skipped records that are no longer retained while it was reading the log. The flag is
+    /// cleared when the push reaches the end of the log.
     private var leavesOut = false
     /// When to retry reading damaged records from the log.
     private var heldUpUntil = MonotonicTime.zero
@@ -93,8 +94,8 @@ package struct RecordPush {
         }
         guard prepared.isEmpty else { return false }
         prepared = []  // Releases the memory.
-        // Advance only after everything is sent. Otherwise, a peer that has synced only a part would count as having
-        // all the prepared records.
+        // Advance `through` only after all prepared items are sent. Otherwise, a peer that has synced some of them
+        // would count as having them all.
         through = max(through, preparedThrough)
         return fillFromMemory(&body, from: tail, interest: &interest)
     }
@@ -156,7 +157,8 @@ package struct RecordPush {
 
     /// The next part of the log to read; nil if a read is running or the records come from memory.
     package mutating func nextRead(of own: Origin, byteLimit: Int, at now: MonotonicTime) -> JournalRead? {
-        // The log can answer reads in any order. If this one overtook a stale read, the wrong result would be ignored.
+        // Wait for reads from before the restart to finish. The log answers in any order, so the result of a new read
+        // could be mistaken for a stale one and ignored.
         guard case .log(let from, false) = source, staleReads == 0, now >= heldUpUntil else { return nil }
         source = .log(from: from, isReading: true)
         return JournalRead(origin: own, from: from, after: after, byteLimit: byteLimit)

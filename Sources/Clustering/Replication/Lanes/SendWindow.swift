@@ -87,10 +87,10 @@ package struct SendWindow {
     /// Whether the peer has received every frame.
     package var isReceived: Bool { unreceived.isEmpty }
 
-    /// How long frames have been outstanding without any reaching the peer.
+    /// How long this node has waited for the peer to acknowledge another frame; zero if no frames are in flight.
     package func silence(at now: MonotonicTime) -> Duration { unreceived.isEmpty ? .zero : now - lastReceipt }
 
-    /// Whether at least `frames` frames are in flight, and none has reached the peer for this long.
+    /// Whether at least `frames` frames are in flight, and the peer has acknowledged none for `time`.
     package func isStalled(frames: Int, for time: Duration, at now: MonotonicTime) -> Bool {
         unreceived.count >= frames && silence(at: now) >= time
     }
@@ -100,8 +100,8 @@ package struct SendWindow {
         unreceived.isEmpty && now - lastReceipt >= time
     }
 
-    /// The frames to send again if the peer has received nothing for `interval`. If `isProbe` is true, only the first
-    /// one.
+    /// The frames to send again if the peer has received nothing for `interval`. If `isProbe` is true, returns only the
+    /// oldest frame.
     package mutating func framesToResend(
         after interval: Duration, isProbe: Bool, at now: MonotonicTime
     ) -> [(sequence: UInt64, body: [UInt8])] {

@@ -1,6 +1,7 @@
 import Model
 
-/// Determines which ended runs (past epochs of a node) are final, so that no node will receive more of their records.
+/// Determines which ended runs (past epochs of a node) are final. A run is final when no node will receive any more of
+/// its records.
 ///
 /// Each start of a node begins a new run with its own journals, and only that node writes to them. Once all members
 /// have the same records of an ended run, no more can arrive. Then a single cursor entry can represent this run and all
@@ -39,7 +40,8 @@ package struct EndedRunAgreement {
     ///   - isAlone: whether this node is configured to join a cluster but has not met a peer yet, and so cannot know
     ///     which records the peers have.
     ///   - interval: how long all members must have agreed.
-    /// - Returns: whether the peers agree on something new. If so, ``update(_:through:)`` must be called.
+    /// - Returns: whether the peers agree with this node, and the digest or the completeness of the agreement has
+    ///   changed. If so, ``update(_:through:)`` must be called.
     package mutating func compare(
         _ digest: UInt64, with peers: [Peer], members: Set<NodeID>, isAlone: Bool, interval: Duration,
         at now: MonotonicTime

@@ -1,7 +1,7 @@
 import Model
 
-/// Tracks which origins this node pulls records for, and from which peers. Pulling is needed when an origin cannot
-/// push, because its run has ended or it is unreachable. Each origin is pulled from one peer at a time.
+/// Tracks the running pulls: for each origin, which peer this node has asked for its records. Pulling is needed when an
+/// origin cannot push, because its run has ended or it is unreachable. Each origin is pulled from one peer at a time.
 package struct RecordPulls {
     private struct Pull {
         let holder: NodeID
@@ -29,8 +29,8 @@ package struct RecordPulls {
         pulls[origin]!.hasBroughtRecords = true
     }
 
-    /// Ends a pull, because the peer has sent everything that it has. If it had nothing new, the pull ends only after
-    /// `pause`, so that the next peer is not asked at once.
+    /// Ends a pull, because the peer has sent everything that it has. If the peer had no new records, the pull stays
+    /// open for `pause`. This delays the request to the next peer.
     ///
     /// - Returns: whether the pull has ended.
     package mutating func finished(

@@ -9,7 +9,8 @@ package struct RepairRequests {
     private var requests: [RepairRequest] = []
     /// Records that have arrived but were not passed to the log yet.
     private var recovered: [Record] = []
-    /// The range requested from each peer, and the time of the request or of the last record received for it.
+    /// The range that each peer was asked for. `at` is when the peer last sent a missing record or, if it has sent
+    /// none, when it was asked.
     private var asked: [NodeID: (run: AbsentRun, at: MonotonicTime)] = [:]
 
     package init() {}
@@ -52,8 +53,8 @@ package struct RepairRequests {
         }
     }
 
-    /// Forgets a peer's request and answers, because the peer has restarted or its lane was closed. The peer may have
-    /// different records now.
+    /// Forgets what a peer was asked and what it answered, because the peer has restarted or its lane was closed. The
+    /// peer may have different records now.
     package mutating func forget(_ peer: NodeID) {
         asked[peer] = nil
         for index in requests.indices { requests[index].forgetAnswers(of: peer) }
@@ -65,8 +66,8 @@ package struct RepairRequests {
         return recovered
     }
 
-    /// Ends the requests that all possible holders have answered. Reports those that are blocked only by unreachable
-    /// nodes.
+    /// Ends a request once every node that may have its records has answered. Reports a request as unavailable if it is
+    /// waiting only for unreachable nodes.
     ///
     /// - Parameters:
     ///   - holders: all other nodes that may have records; nil if this node does not know which nodes to ask.

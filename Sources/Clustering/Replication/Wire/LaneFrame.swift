@@ -2,9 +2,9 @@ import Model
 
 /// A frame of a lane: the unit in which two nodes exchange data over the bus.
 ///
-/// Layout: version u8, sequence varint (0 for a frame that may be lost), `received`, `durable` and `credit` as varints,
-/// then the items. Each item has a kind u8 and its fields. The underlying connection delivers whole, encrypted frames
-/// that belong to one session between two processes.
+/// Layout: version u8, sequence varint (0 for a frame that is never resent), `received`, `durable` and `credit` as
+/// varints, then the items. Each item has a kind u8 and its fields. The underlying connection delivers whole, encrypted
+/// frames that belong to one session between two processes.
 package struct LaneFrame: Sendable {
     /// The highest version of the lane format that this build supports. Two nodes agree on a version when they open a
     /// session (``WireVersions``).
@@ -16,13 +16,13 @@ package struct LaneFrame: Sendable {
 
     /// The version of the lane format in which the frame is encoded.
     package var version: UInt8
-    /// The number of the frame in its session: 1, 2, 3 and so on. 0 for a frame that may be lost.
+    /// The number of the frame in its session: 1, 2, 3 and so on. A frame with number 0 is not resent if it is lost.
     package var sequence: UInt64
-    /// The last frame that was received in order from the peer.
+    /// The number of the last frame that this frame's sender has received in order.
     package var received: UInt64
-    /// The last frame from the peer whose records are all synced on the sender's node.
+    /// The number of the last frame whose records this frame's sender has all synced.
     package var durable: UInt64
-    /// How many bytes the peer may send after the frame `received`.
+    /// How many bytes this frame's receiver may send, counted from the end of frame number `received`.
     package var credit: UInt64
     package var items: [LaneItem]
 

@@ -35,8 +35,8 @@ extension LaneItem {
         }
     }
 
-    /// The items that start a session: this node's vector, split into parts. The first part has the positions in the
-    /// peer's own newest journals, which tell the peer where to resume pushing. The peer uses all parts to decide what
+    /// The items that start a session: this node's vector, split into parts. The first part says how much of the peer's
+    /// newest journals this node has, so the peer knows where to resume pushing. The peer uses all parts to decide what
     /// to pull.
     static func start(_ vector: VersionVector, epoch: Epoch, to peer: NodeID) -> [LaneItem] {
         let parts = vector.parts(of: wholeBytes, startingWith: peer)
@@ -50,8 +50,8 @@ extension LaneItem {
 
     /// How many subscribers each topic has.
     ///
-    /// A continuation part repeats the last topic of the previous part, with a count of 0. Peers with an older build
-    /// use only the last part.
+    /// Every part after the first is marked as a continuation: it repeats the last topic of the previous part with a
+    /// count of 0. Peers with an older build use only the last part.
     static func subscribers(_ counts: [TopicName: UInt64]) -> [LaneItem] {
         let sorted = counts.sorted { $0.key < $1.key }.prefix(maximumSubscribedTopics)
         let parts = parts(sorted, of: wholeBytes) { $0.key.text.utf8.count + 12 }

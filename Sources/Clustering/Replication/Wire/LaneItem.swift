@@ -8,14 +8,14 @@ package enum LaneItem: Sendable {
     case record(Record)
     /// Positions that no longer exist.
     case absent(AbsentRun)
-    /// The last synced position of every journal. Sent because digests differ.
+    /// The last synced position of every journal. A node sends it when the peer's digest differs from its own.
     case vector(VersionVector)
     /// Requests an origin's records after these positions, indexed by slot.
     case pull(Origin, after: [UInt64])
     /// Ends a pull. If the peer still lacks records, it asks again.
     case pulled(Origin)
     /// A heartbeat. `digest` is a hash of the sender's positions in journals whose origin is not pushing. `interest`
-    /// and `presence` tell the receiver which versions of its announcements the sender has.
+    /// and `presence` are the versions of the receiver's announcements that have reached the sender.
     case pulse(digest: UInt64, interest: UInt64, presence: UInt64?)
     /// The changes that turn version `base` of the sender's interest into `version`. If `base` is 0, they replace
     /// everything.
@@ -76,7 +76,7 @@ extension LaneItem {
     package static let maximumEntries = 65_536
     /// The maximum number of topics for which a peer's subscriber counts are kept.
     package static let maximumSubscribedTopics = 1_048_576
-    /// The maximum number of high watermarks in an item that is sent periodically, so that it fits into a frame.
+    /// The maximum number of entries in a `highWatermarks` item. The limit ensures that the item fits into a frame.
     static let maximumHighWatermarks = 256
 }
 

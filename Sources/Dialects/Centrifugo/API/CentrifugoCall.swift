@@ -113,7 +113,7 @@ package struct CentrifugoCall {
             let empty = Command.CreateTopic(
                 name: topic.name, durability: topic.durability, retention: topic.settings.retention,
                 permission: topic.settings.permission, owner: topic.owner)
-            // The creation may fail because a subscriber was faster. The history is gone either way.
+            // The creation fails if a subscriber has already recreated the topic. The history is gone either way.
             return .needs([.destroyTopic(topic.name), .createTopic(empty)]) { replies in
                 guard case .topicDestroyed = replies[0] else {
                     return .done(.failure(CentrifugoError(reply: replies[0])))

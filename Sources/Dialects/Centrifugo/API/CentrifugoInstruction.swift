@@ -2,11 +2,11 @@ import Broker
 import JSON
 import Model
 
-/// A call of the server API that acts on a user's connections. It travels to them as `{"METHOD": BODY}`.
+/// A server API call that acts on a user's connections. It is sent to those connections as `{"METHOD": BODY}`.
 struct CentrifugoInstruction {
     let user: String
     let action: Action
-    /// The only connection to act on; empty for all.
+    /// The id of the connection to act on. If it is empty, the call is not limited to one connection.
     private let client: String
     private let exceptions: [String]
 

@@ -75,7 +75,8 @@ struct CentrifugoServerPublish {
         }
     }
 
-    /// The result of a publish. It is empty if the topic has no numbers.
+    /// Returns the offset and epoch of a published message. The result is empty if the topic does not number its
+    /// messages.
     private static func position(in reply: Reply) -> Progress {
         guard case .numbered(let numbered) = reply, let offset = numbered.page.number else {
             return CentrifugoCall.result([])

@@ -273,8 +273,8 @@ package final class CentrifugoConversation: Dialect {
     }
 
     private func obey(_ payload: [UInt8]) {
-        // The sending node has validated the instruction. Parsing can fail only if that node runs a newer version of
-        // Roost.
+        // The sending node has already validated the instruction. Parsing fails only if that node runs a newer version
+        // of Roost.
         guard let instruction = try? CentrifugoInstruction(payload: payload), instruction.applies(to: client) else {
             return
         }

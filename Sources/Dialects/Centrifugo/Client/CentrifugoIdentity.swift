@@ -1,7 +1,7 @@
 import Broker
 import Model
 
-/// Who a connection is. Checks the tokens that the client sends.
+/// Holds a connection's identity, and checks the tokens that the client sends.
 struct CentrifugoIdentity {
     private let authority: any CentrifugoAuthority
     /// Whether the page that opened the connection may connect without a token.

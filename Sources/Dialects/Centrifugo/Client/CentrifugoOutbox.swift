@@ -5,7 +5,8 @@ import Model
 struct CentrifugoOutbox {
     let format: CentrifugoFormat
     private var steps: [DialectStep] = []
-    /// Bounded by the broker's limit on a session's pending requests.
+    /// The purpose of each pending request, by request number. The broker limits a session's pending requests, which
+    /// also bounds this dictionary.
     private var pending: [UInt32: Purpose] = [:]
     private var lastNumber: UInt32 = 0
     private(set) var isClosed = false
@@ -45,7 +46,7 @@ struct CentrifugoOutbox {
         if !steps[first...].contains(where: { if case .request = $0 { true } else { false } }) { request(.ping) }
     }
 
-    /// Returns nil for all but the first reply to a request.
+    /// Removes and returns a request's purpose. Any further reply to the same request finds nil.
     mutating func takePurpose(of reference: RequestReference) -> Purpose? {
         reference.batch.flatMap { pending.removeValue(forKey: $0) }
     }

@@ -12,17 +12,19 @@ import Model
 struct CentrifugoSubscription {
     let channel: CentrifugoChannel
     let cause: Cause
-    /// nil if the namespace or the user's roles allow the subscription.
+    /// The settings from the token or API call that authorized the subscription. It is nil if the namespace or the
+    /// user's roles authorized it instead.
     var grant: CentrifugoGrant?
     private(set) var stage = Stage.joining
-    /// nil once the subscription is live.
+    /// The state that is needed only during setup; nil once the subscription is live.
     private var setup: Setup?
     private let isRecoverable: Bool
     /// Whether the client is told when it misses publications.
     private(set) var isPositioned: Bool
     private let receivesJoinLeave: Bool
 
-    /// How many joins and leaves can wait for the result. Further ones are dropped.
+    /// The maximum number of join and leave pushes to hold back until the subscribe result is sent. Further ones are
+    /// dropped.
     private static let heldLimit = 64
 
     enum Cause: Equatable {
@@ -153,7 +155,7 @@ struct CentrifugoSubscription {
         while !holdsPublications, let record = page.messages.popLast()?.record, let message = record.message {
             page.cursor.rewind(record.partition(of: message), before: message.offset)
         }
-        // A client that comes from another node may already have the messages that reached this node last. Give the
+        // A client that comes from another node may have already received this node's newest messages there. Give the
         // last recovered publication the newest offset, so that the client's next recovery does not repeat those
         // messages.
         if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }

@@ -119,7 +119,7 @@ struct CentrifugoSubscriptions {
 /// Commands that wait until the connection, or the subscription to their channel, is set up. Clients do not wait for
 /// one reply before they send the next command.
 struct CentrifugoBacklog {
-    /// The key nil stands for the connection.
+    /// The waiting commands, by the topic that they wait for. Those under the key nil wait for `connect` to finish.
     private var commands: [TopicName?: [CentrifugoCommand]] = [:]
     private var count = 0
     private var bytes = 0

@@ -3,7 +3,7 @@ import Model
 
 /// A command from a client.
 struct CentrifugoCommand {
-    /// 0 if the command gets no reply.
+    /// The id that the reply must carry; 0 if the command gets no reply.
     let id: UInt64
     let action: Action
     /// The size on the wire, in bytes.

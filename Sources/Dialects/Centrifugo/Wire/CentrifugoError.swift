@@ -3,7 +3,7 @@ import Broker
 /// Why a command or an API call fails.
 struct CentrifugoError: Error {
     let code: Code
-    /// What was wrong. It follows Centrifugo's standard text in the message.
+    /// What was wrong. The error message consists of Centrifugo's standard text followed by this detail.
     let detail: String?
 
     /// Codes below 1000 are error replies. The others are close codes: clients reconnect only after those below 3500.
@@ -13,7 +13,7 @@ struct CentrifugoError: Error {
         case permissionDenied, methodNotFound, alreadySubscribed, limitExceeded, badRequest, notAvailable, tokenExpired
         case tooManyRequests = 111
         case unrecoverablePosition
-        /// A responder has failed. Centrifugo leaves the codes from 400 to applications.
+        /// A responder has failed. Centrifugo reserves codes of 400 and above for applications.
         case responderFailed = 500
         case shutdown = 3001
         case serverError = 3004
@@ -67,7 +67,8 @@ struct CentrifugoError: Error {
         if case .refused(let refusal) = reply { self.init(refusal) } else { self.init(.internalServerError) }
     }
 
-    /// Converts an error from code that both parses and checks a request.
+    /// Converts a caught error, which is normally a ``CentrifugoError`` or a ``Refusal``. Any other error becomes an
+    /// internal error.
     init(caught error: any Error) {
         self = error as? CentrifugoError ?? CentrifugoError(error as? Refusal ?? .internal("the request failed"))
     }

@@ -6,7 +6,7 @@ import Model
 struct CentrifugoField {
     let name: StaticString
     let number: UInt64
-    /// nil leaves the field out.
+    /// The field's value. If it is nil, the field is not written.
     let value: Value?
 
     enum Value {

@@ -6,7 +6,7 @@ import Model
 enum CentrifugoFormat: UInt8 {
     /// JSON objects in text frames, one per line.
     case json = 30
-    /// Protobuf messages in binary frames, each after its length.
+    /// Protobuf messages in binary frames. Each message is prefixed with its length.
     case protobuf
     /// Server-Sent Events, each with one push in JSON.
     case eventStream

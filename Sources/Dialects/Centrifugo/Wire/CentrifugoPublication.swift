@@ -36,12 +36,12 @@ enum CentrifugoPublication {
     }
 }
 
-/// What the application has said about a connection, and about its subscription to a channel.
+/// The `info` data that the application has attached to a connection and to its subscription to a channel.
 struct CentrifugoInfo {
     var connection: CentrifugoData?
     var channel: CentrifugoData?
 
-    /// The stored form, which is also the member's presence state in other protocols.
+    /// The info as it is stored. Clients of other protocols see this JSON as the member's presence state.
     var json: [UInt8] {
         [Self.stored(connection, "conn_info", "b64conn_info"), Self.stored(channel, "chan_info", "b64chan_info")].json
     }

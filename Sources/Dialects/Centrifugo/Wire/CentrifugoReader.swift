@@ -127,12 +127,12 @@ struct CentrifugoReader {
         }
     }
 
-    /// All fields of a JSON object whose values are objects.
+    /// Reads every field of this JSON object as a nested message.
     func nestedMessages() throws(Refusal) -> [(key: String, value: CentrifugoReader)] {
         try members.map { member throws(Refusal) in (member.key, try Self.message(.json(member.value), member.key)) }
     }
 
-    /// All fields of a JSON object whose values are strings.
+    /// Reads every field of this JSON object as a string.
     func nestedTexts() throws(Refusal) -> [(key: String, value: String)] {
         try members.map { member throws(Refusal) in (member.key, try Self.text(.json(member.value), member.key)) }
     }

@@ -28,7 +28,8 @@ struct GraphQLArguments {
         if case .int(let text) = value(name) { Int(text) } else { nil }
     }
 
-    /// Returns an argument as JSON. An explicit null is `null`, and a missing argument is `nil`.
+    /// Returns an argument as JSON. Returns the text `null` if the client passed null, and `nil` if the argument is
+    /// missing.
     func json(_ name: String) -> [UInt8]? {
         switch values[name] {
         case .json(let text): text

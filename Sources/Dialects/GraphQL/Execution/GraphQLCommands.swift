@@ -49,7 +49,7 @@ enum GraphQLCommands {
                     filters: [try arguments.filter("topic")], conditions: try conditions(arguments.object("where")),
                     since: try arguments.since()))
         case "presence":
-            // An empty list of events, because the client wants presence but no messages.
+            // The empty list of events matches no message, so the client receives only presence.
             return .subscribe(
                 Command.Subscribe(
                     filters: [TopicFilter(try arguments.topic("topic"))], conditions: [.anyEvent([])],

@@ -51,7 +51,7 @@ enum GraphQLComplexity {
         }
     }
 
-    /// Returns the maximum length of a field's list.
+    /// Returns the maximum length of the list that a field returns.
     private static func length(
         of field: GraphQLDocument.Field, on type: String, _ collection: GraphQLFieldCollection
     ) -> Int {

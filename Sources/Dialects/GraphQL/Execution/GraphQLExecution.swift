@@ -23,7 +23,7 @@ struct GraphQLExecution: Sendable {
     /// The error that aborts execution when the response exceeds its size limit.
     private var excess: GraphQLError?
 
-    /// The core's reply does not match the command.
+    /// The error to report if the core's reply does not match the command.
     static let unexpectedReply = Refusal.internal("the broker sent an unexpected reply")
 
     /// The maximum number of errors in a response. Additional errors are omitted.

@@ -61,7 +61,8 @@ indirect enum GraphQLResolved: Sendable {
 /// Where a field's value comes from.
 enum GraphQLSource {
     case value(GraphQLResolved)
-    /// The value comes from the reply to a command. If `isOfObject` is true, all fields of the object share one reply.
+    /// The value comes from the reply to a command. If `isOfObject` is true, the command runs once for the whole
+    /// object, not once for each field.
     case ask(Command, isOfObject: Bool = false)
 }
 

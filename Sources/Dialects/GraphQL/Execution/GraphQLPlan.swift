@@ -4,7 +4,7 @@ import JSON
 struct GraphQLRequest: Sendable {
     let query: String
     let operationName: String?
-    /// The object `variables` as JSON; `nil` for none.
+    /// The request's `variables` object as JSON; `nil` if it has none.
     let variables: JSONView?
 
     /// Creates a request without variables.
@@ -45,7 +45,8 @@ struct GraphQLPlan: Sendable {
     let operation: GraphQLDocument.Operation
     let collection: GraphQLFieldCollection
     let limits: GraphQLLimits
-    /// The document, operation name and variables. Plans with the same key produce the same results.
+    /// A key made of the document, the operation name and the variables. Plans with the same key produce the same
+    /// results.
     let key: [UInt8]
     /// The plan's estimated memory in bytes, for the per-connection limits. It covers the syntax tree, plus the request
     /// or its expanded arguments.

@@ -77,7 +77,8 @@ struct GraphQLValidator {
         }
     }
 
-    /// - Parameter state: false while a fragment is being visited, true afterwards.
+    /// - Parameter state: an entry for each fragment seen so far. It is false during the fragment's visit, and true
+    ///   afterwards.
     private mutating func visit(_ name: String, _ state: inout [String: Bool]) throws(GraphQLError) {
         guard state[name] == nil, let fragment = document.fragments[name] else { return }
         state[name] = false
@@ -392,7 +393,7 @@ struct GraphQLValidator {
         }
     }
 
-    /// AreTypesCompatible() in §5.8.5.
+    /// Implements AreTypesCompatible() from §5.8.5.
     private static func fits(_ type: GraphQLTypeReference, _ wanted: GraphQLTypeReference) -> Bool {
         switch (type, wanted) {
         case (.nonNull(let left), .nonNull(let right)): fits(left, right)

@@ -1,7 +1,7 @@
 /// Parses type definitions (GraphQL October 2021 §3). Supports only what our schema uses: scalars, objects, inputs and
 /// enums.
 extension GraphQLParser {
-    /// Parses the program's own schema. Traps if it is invalid.
+    /// Parses Roost's built-in schema. Traps if it is invalid.
     static func schema(_ text: String) -> GraphQLSchema {
         do {
             var parser = try GraphQLParser(text, limits: GraphQLLimits())

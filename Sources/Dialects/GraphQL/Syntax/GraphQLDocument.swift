@@ -110,7 +110,7 @@ indirect enum GraphQLValue: Equatable, Sendable {
     case string(String)
     case enumeration(String)
     case list([GraphQLValue])
-    /// In the order of the document.
+    /// An object. Its members keep the order that they have in the document.
     case object([Member])
     case variable(String)
     /// JSON as the client sent it, for scalars that accept any value.
@@ -121,8 +121,8 @@ indirect enum GraphQLValue: Equatable, Sendable {
         let value: GraphQLValue
     }
 
-    /// Estimates the size in bytes, given the sizes of the variables. Every value counts 16 bytes more than its text,
-    /// because empty values also take time and memory.
+    /// Estimates the size in bytes, given the sizes of the variables. Adds 16 bytes for each value, because empty
+    /// values also take time and memory.
     func size(variables: [String: Int] = [:]) -> Int {
         let content: Int =
             switch self {

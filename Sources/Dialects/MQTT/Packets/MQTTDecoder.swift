@@ -62,7 +62,7 @@ package struct MQTTDecoder {
         let level = try body.u8()
         isBridge = level == 0x83 || level == 0x84
         let named = MQTTVersion(rawValue: isBridge ? level - 0x80 : level)
-        // An unknown version is refused in the newest format.
+        // If the version is unknown, the refusal is sent in the MQTT 5 format.
         version = named ?? .v5
         guard let named, (named == .v31) == (name == "MQIsdp") else {
             throw MQTTFailure(.unsupportedVersion, "the protocol must be MQTT 3.1, 3.1.1 or 5.0")
@@ -97,7 +97,7 @@ extension MQTTFieldReader {
         }
     }
 
-    /// Reads what follows the version.
+    /// Reads the part of CONNECT that follows the protocol version.
     fileprivate mutating func connect(
         firstByte: UInt8, _ version: MQTTVersion, isBridge: Bool
     ) throws(MQTTFailure) -> MQTTPacket.Connect {
@@ -191,7 +191,8 @@ extension MQTTFieldReader {
             ? .subscribe(id: id, subscriptions) : .unsubscribe(id: id, filters: subscriptions.map(\.text))
     }
 
-    /// Reads a reason code and properties. The sender may omit the properties, or both.
+    /// Reads a reason code and properties. The sender may omit the properties. If it does, it may omit the reason code
+    /// too.
     private mutating func outcome(
         _ version: MQTTVersion, allowing allowed: [MQTTProperty]
     ) throws(MQTTFailure) -> (code: UInt8, properties: MQTTProperties) {

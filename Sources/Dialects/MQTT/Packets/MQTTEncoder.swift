@@ -22,7 +22,7 @@ struct MQTTEncoder {
         packet(.connack, [isSessionPresent && version != .v31 ? 1 : 0, 0], properties)
     }
 
-    /// Encodes a CONNACK that refuses the client; nil if its version has no code for the reason.
+    /// Encodes a CONNACK that refuses the client; nil if the client's MQTT version has no code for the reason.
     func rejection(_ reason: MQTTReason, sentence: String?) -> [UInt8]? {
         guard let code = version == .v5 ? reason.rawValue : reason.returnCode else { return nil }
         return explained(.connack, [0, code], sentence) ?? packet(.connack, [0, code], MQTTProperties())
@@ -71,7 +71,8 @@ struct MQTTEncoder {
         return bytes
     }
 
-    /// Encodes a packet with a Reason String; nil if there is none, or the client cannot take it.
+    /// Encodes a packet with `sentence` as its Reason String. Returns nil if there is no sentence, the client has
+    /// declined Reason Strings, or the packet would exceed the client's size limit.
     private func explained(
         _ kind: MQTTPacket.Kind, _ header: [UInt8], _ sentence: String?, payload: [UInt8] = []
     ) -> [UInt8]? {

@@ -87,7 +87,7 @@ package enum MQTTReason: UInt8, Sendable {
     case administrativeAction = 0x98
     case useAnotherServer = 0x9C
 
-    /// The CONNACK return code before MQTT 5; nil if these versions have no such code.
+    /// The equivalent CONNACK return code in MQTT 3.1 and 3.1.1; nil if there is none.
     var returnCode: UInt8? {
         switch self {
         case .success: 0
@@ -101,9 +101,10 @@ package enum MQTTReason: UInt8, Sendable {
     }
 }
 
-/// Why the node ends a connection. Where the standard leaves a choice of reason codes, they follow mosquitto's.
+/// Why the node ends a connection. Where the standard leaves a choice of reason codes, the node uses the same code as
+/// mosquitto.
 package struct MQTTFailure: Error, Equatable {
-    /// nil to close the connection without a CONNACK or DISCONNECT.
+    /// The reason code to send. If it is nil, the node closes the connection without a CONNACK or DISCONNECT.
     package let reason: MQTTReason?
     package let sentence: String
 

@@ -15,7 +15,8 @@ package struct MQTTSubscription: Equatable {
         var isNoLocal: Bool { flags & 4 != 0 }
         var isRetainAsPublished: Bool { flags & 8 != 0 }
 
-        /// Whether all subscribers with such options receive the same bytes for a message.
+        /// Whether this is a QoS 0 subscription without No Local, Retain As Published or an identifier. Such
+        /// subscriptions can share one encoding of a message.
         var isPlain: Bool { flags & 15 == 0 && identifier == nil }
 
         /// Applies the option Retain Handling.

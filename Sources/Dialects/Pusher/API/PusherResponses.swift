@@ -46,7 +46,7 @@ package enum PusherResponses {
     }
 }
 
-/// The counts of a channel on all nodes, and which of them a request has asked for.
+/// A channel's cluster-wide subscription and user counts, and the attributes that the request asked for.
 package struct PusherChannelState: Sendable {
     package let channel: PusherChannel
     package let attributes: Set<PusherAttribute>

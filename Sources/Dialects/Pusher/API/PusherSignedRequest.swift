@@ -51,7 +51,7 @@ package struct PusherSignedRequest: Sendable {
         else { throw .unauthorized("invalid signature: \"auth_signature\" must be the HMAC-SHA256 of \(texts[0])") }
     }
 
-    /// Checks that the body is the signed one, and parses the request.
+    /// Checks that the body matches the signed hash, and parses the request.
     package func call(body: [UInt8]) throws(PusherError) -> PusherCall {
         if !body.isEmpty || parameters["body_md5"] != nil {
             guard let hash = md5(body) else { throw PusherError(status: 500, "the node's crypto library lacks MD5") }

@@ -3,18 +3,18 @@ import JSON
 
 /// A request to publish events. If any event is invalid, none is published.
 package struct PusherTrigger: Sendable {
-    /// One entry for each event and channel.
+    /// One entry for each combination of an event and a channel.
     package private(set) var entries: [Entry] = []
     private let isBatch: Bool
 
     package struct Entry: Sendable {
         package let channel: PusherChannel
         package let publish: Command.Publish
-        /// What the response says about the channel.
+        /// The channel attributes to include in the response.
         package let attributes: Set<PusherAttribute>
     }
 
-    /// The maximum number of channels of one event.
+    /// The maximum number of channels that one event can be sent to.
     private static let channelLimit = 100
 
     /// Parses the body of `events`.

@@ -16,7 +16,8 @@ struct PusherChannelChanges {
     private var counts: [TopicName: Int] = [:]
     /// The departures that are held back, with their deadlines.
     private var held: [PusherWebhookEvent: MonotonicTime] = [:]
-    /// The departures that are held back, in order. An entry is cancelled if `held` no longer has its deadline.
+    /// The departures that are held back, in order. An entry is ignored unless `held` still lists its event with the
+    /// same deadline.
     private var departures: Deque<(change: Change, due: MonotonicTime)> = []
     /// The latest counts of large channels, which are reported together at `countsDue`.
     private var delayedCounts: [TopicName: Change] = [:]

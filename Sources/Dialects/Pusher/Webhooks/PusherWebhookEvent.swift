@@ -1,7 +1,7 @@
 import JSON
 import Model
 
-/// Something that an app's server is told about by a webhook.
+/// An event that a webhook reports to the app's server.
 package struct PusherWebhookEvent: Hashable, Sendable {
     package var kind: Kind
     /// The id of the app.

@@ -6,9 +6,9 @@ import Model
 struct PusherWebhookQueue {
     /// The maximum size of the waiting events: 32 MiB, or about 100,000 events without data. Further ones are dropped.
     static let byteLimit = 32 << 20
-    /// A request takes events until it has reached this size.
+    /// Events are added to a request until it reaches this size, in bytes.
     static let batchBytes = 32 << 10
-    /// A request that fails is dropped if its first event is older than this.
+    /// A failed request is retried only while its first event is younger than this. After that, its events are dropped.
     static let retryPeriod: Duration = .seconds(300)
     static let retryDelays: ClosedRange<Duration> = .seconds(1) ... .seconds(30)
 
@@ -70,7 +70,8 @@ struct PusherWebhookQueue {
         return batch
     }
 
-    /// Records the outcome of the request in flight. Returns its events, unless they will be retried.
+    /// Records the outcome of the request in flight. Returns its events if they were delivered or dropped, and an empty
+    /// list if they will be retried.
     mutating func finish(isAccepted: Bool, at now: MonotonicTime) -> [PusherWebhookEvent] {
         guard var sent = batch.take() else { return [] }
         guard !isAccepted, now < sent.expiry else { return sent.events }

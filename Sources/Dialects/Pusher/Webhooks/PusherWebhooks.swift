@@ -3,9 +3,9 @@ import Model
 
 /// Decides which webhooks a node sends, so that the cluster sends each of them once.
 ///
-/// All nodes see the same arrivals and departures. The node that has run longest is the *sender*. It sends the webhooks
-/// for these events, and tells the other nodes which events are done. The other nodes keep each event until it is done.
-/// If the sender stops, the next oldest node sends the remaining events.
+/// All nodes see the same clients join and leave channels. The node that has run longest is the *sender*. It sends the
+/// webhooks for these events, and tells the other nodes which events are done. The other nodes keep each event until it
+/// is done. If the sender stops, the next oldest node sends the remaining events.
 ///
 /// The webhooks for client events and cache misses are sent by the client's own node.
 package struct PusherWebhooks {
@@ -28,7 +28,7 @@ package struct PusherWebhooks {
         /// Pass these fingerprints to ``PusherWebhooks/peerFinished(_:at:)`` on other nodes.
         case tell([NodeID], done: [UInt64])
         case delivered(count: Int)
-        /// Events were given up, because the queue was full or all retries failed.
+        /// Events were dropped because the queue was full or all retries failed.
         case dropped(count: Int)
     }
 
@@ -78,14 +78,15 @@ package struct PusherWebhooks {
             if isOfLostPeer, change.since == nil { presumedGone.insert((), for: event.fingerprint, at: now) }
             return enqueue(event, at: now, into: &effects)
         }
-        // A node that starts learns about all clients of its peers. Their arrivals were sent long ago.
+        // Skip clients that arrived before this node started: their webhooks were sent long ago. Also skip events that
+        // the sender has already reported as done.
         guard change.since ?? startTime >= startTime, !doneEarly.remove(event.fingerprint) else { return }
-        // Keep only the latest state, so that a takeover never reports an outdated one.
+        // Keep only the latest state, so that this node does not report an outdated one if it becomes the sender.
         _ = standby.remove(opposite.fingerprint)
         standby.insert(event, for: event.fingerprint, at: now)
     }
 
-    /// Records that another node has delivered or given up these events.
+    /// Records that another node has delivered or dropped these events.
     package mutating func peerFinished(_ fingerprints: [UInt64], at now: MonotonicTime) {
         for fingerprint in fingerprints where !standby.remove(fingerprint) {
             doneEarly.insert((), for: fingerprint, at: now)
@@ -118,7 +119,7 @@ private struct RecentValues<Value> {
 
     private let lifetime: Duration
     private var values: [UInt64: (value: Value, expiry: MonotonicTime)] = [:]
-    /// The insertions in order. An entry is outdated if `values` no longer has its expiry.
+    /// The insertions in order. An entry is outdated unless `values` still lists its key with the same expiry.
     private var order: Deque<(key: UInt64, expiry: MonotonicTime)> = []
 
     init(lifetime: Duration) { self.lifetime = lifetime }
@@ -129,7 +130,7 @@ private struct RecentValues<Value> {
         expire(at: now)
     }
 
-    /// Returns whether there was a value.
+    /// Removes a key's value. Returns whether there was one.
     mutating func remove(_ key: UInt64) -> Bool { values.removeValue(forKey: key) != nil }
 
     mutating func expire(at now: MonotonicTime) {

@@ -7,7 +7,7 @@ package struct BackupFile: Sendable, Equatable {
     /// The name of a hard link to the file. It keeps the content until the backup ends, even if the file is deleted or
     /// replaced.
     package let link: String
-    /// In bytes.
+    /// The size of the file in bytes.
     package let size: Int
 }
 

@@ -47,8 +47,8 @@ extension Log {
     /// Writes a checkpoint and the indexes. Nothing may be appended afterwards.
     package mutating func close() throws(StorageError) {
         try writeCheckpoint()
-        // Do not save the indexes if the log is damaged, the last append failed, the disk is full, or a topic is partly
-        // in memory. The next startup then rebuilds them from the segments.
+        // Do not save the indexes if the log is damaged, the last append failed, the disk is full, or a topic has
+        // messages both on disk and in memory. The next startup then rebuilds the indexes from the segments.
         let isWhole =
             repairs.damaged.isEmpty && repairs.suspects.isEmpty && segments.all.allSatisfy { $0.holes.isEmpty }
         guard isWhole, !segments.isTailDirty, !reserve.isShort, !hasDividedTopics else { return }

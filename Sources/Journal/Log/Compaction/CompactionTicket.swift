@@ -6,7 +6,8 @@ package struct CompactionTicket: Sendable {
     /// The checkpoint to write, and the log sync that must finish first. Without that sync, a crash could lose records
     /// that the checkpoint already counts.
     let checkpoint: (sync: SyncTicket, name: String, bytes: [UInt8])?
-    /// The new and the current content of the segment lengths file. The file is written only if they differ.
+    /// `lengths` is the new content of the segment lengths file, and `knownLengths` is its current content. The file is
+    /// written only if they differ.
     let lengths: SegmentLengths
     let knownLengths: SegmentLengths
     let dead: [UInt32]
@@ -67,7 +68,7 @@ package struct CompactionOutcome: Sendable {
     var hasCheckpoint = false
     /// Whether a segment could not be rewritten because the disk is full.
     var lacksRoom = false
-    /// If set, no segment may be deleted.
+    /// The error that stopped the compaction. If there is one, no segment may be deleted.
     var error: StorageError?
     /// Whether syncing the log failed.
     var hasSyncFailed = false
@@ -82,7 +83,7 @@ struct SegmentRewriting: Sendable {
     }
 
     private let segment: Segment
-    /// The local sequences of the messages to keep, ascending. Other records are always kept.
+    /// The local sequences of the messages to keep, ascending. Records that are not messages are always kept.
     private let live: [UInt64]
     private let durable: LogLocation
 

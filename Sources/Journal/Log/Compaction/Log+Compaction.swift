@@ -89,8 +89,8 @@ extension Log {
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
-        // Leave the directory marked as dirty, so that a concurrent sync includes it too. That sync may finish before
-        // this one and report everything as durable.
+        // Leave the directory marked as dirty, so that a concurrent sync also syncs the directory. That sync may finish
+        // before this one and report everything as durable.
         let sync = syncTicket()
         return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)).encode())
     }
@@ -154,7 +154,8 @@ extension Log {
             || repairs.damaged[number]?.missingRuns.contains { $0.state != .settled } ?? false
     }
 
-    /// Whether enough of a segment is dead to rewrite it. On a full disk, a tenth is enough.
+    /// Whether a segment contains enough dead bytes to be worth rewriting. On a full disk, a tenth of its size is
+    /// enough.
     private func isSparse(_ segment: Segment) -> Bool {
         let kept = Double(segment.liveBytes + segment.systemBytes + SegmentFormat.headerSize)
         let share = reserve.isShort ? min(settings.rewriteShare, 0.1) : settings.rewriteShare

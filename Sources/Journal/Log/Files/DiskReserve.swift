@@ -2,8 +2,8 @@ import Model
 
 /// Disk space set aside for when the disk is full.
 ///
-/// To free space, the log must first write a little: a checkpoint before it deletes segments, the record that deletes a
-/// topic, or the node's identity at startup. These writes may use the reserve; messages may not.
+/// Freeing space requires a few small writes. The log writes a checkpoint before it deletes segments, deleting a topic
+/// writes a record, and a starting node writes its identity. These writes may use the reserve; messages may not.
 struct DiskReserve: Sendable {
     static let fileName = "reserve.roost"
     private static let draft = fileName + ".part"
@@ -14,7 +14,7 @@ struct DiskReserve: Sendable {
     private var size: Int
     /// How many bytes the file holds now; less than ``size`` if the disk ran out of space.
     private var held = 0
-    /// Whether the disk is considered full. This stays true until there is room for the whole reserve and for new
+    /// Whether the disk is considered full. The flag stays set until there is room for the whole reserve and for new
     /// messages.
     private(set) var isShort = false
 

@@ -3,10 +3,10 @@ import Model
 /// The lengths of the closed segments, stored in a small file.
 ///
 /// Recovery uses this file to detect segments that are missing or truncated. Segment headers are not enough, because a
-/// rewritten segment no longer records where the previous segment ends. Segments that are not listed here skip this
-/// check.
+/// rewritten segment no longer records where the previous segment ends. Recovery skips this check for segments that the
+/// file does not list.
 struct SegmentLengths: Equatable, Sendable {
-    /// In bytes, by the segment's first sequence.
+    /// The length of each segment in bytes, keyed by the segment's first local sequence.
     var lengths: [UInt64: Int] = [:]
 
     static let name = "lengths.roost"

@@ -2,8 +2,8 @@ import Model
 import OrderedCollections
 
 /// Finds messages that are stored more than once in a topic, for example because a publisher retried on another node.
-/// Messages are copies if they have the same ``RepeatKey`` and each is within the duplicate window of the one before
-/// it.
+/// Messages are copies if they have the same ``RepeatKey`` and no more than the duplicate window passes between one and
+/// the next.
 ///
 /// The result depends only on the copies, not on the order in which they arrive, so all nodes agree. A new copy can
 /// join two groups of copies into one, but never splits a group.
@@ -15,7 +15,8 @@ struct DuplicateIndex: Sendable {
         let offset: UInt64
         let time: HybridTime
         let origin: Origin
-        /// Whether the copy was dropped or is damaged. Such a copy is kept only to determine what a reader has seen.
+        /// Whether the copy was dropped or is damaged. The index keeps such a copy only to tell whether a reader has
+        /// already seen the message.
         var isGone = false
 
         fileprivate var stamp: Stamp { Stamp(time: time, origin: origin) }
@@ -186,12 +187,12 @@ extension DuplicateIndex {
     }
 }
 
-/// One copy for each key, compressed.
+/// Compressed storage for the keys that have exactly one copy.
 private struct SingleCopies: Sendable {
     private var keys = HashList()
-    /// In the order of `keys`. A removed copy stays here and is marked as gone.
+    /// The copies, in the same order as `keys`. A removed copy stays here and is marked as gone.
     private var copies = PackedList<Row>()
-    /// The origins of the copies. A row stores an index, which is much shorter.
+    /// The origins of the copies. A row stores an index into this set, which takes much less space than an origin.
     private var origins = OrderedSet<Origin>()
 
     private struct Row: Packable {

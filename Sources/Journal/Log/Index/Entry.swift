@@ -5,7 +5,7 @@ struct Entry: Sendable {
     let sequence: UInt64
     var time: HybridTime
     let offset: UInt64
-    /// In milliseconds since 1970; `Int64.max` if the message never expires.
+    /// When the message expires, in milliseconds since 1970; `Int64.max` if the message never expires.
     let expiry: Int64
     /// The number of the segment that contains the message; 0 for a message in memory.
     let segment: UInt32
@@ -46,7 +46,7 @@ extension Entry {
 }
 
 extension Entry: Packable {
-    /// The columns that searches use to skip blocks.
+    /// The numbers of the columns whose bounds let a search skip a whole ``PackedBlock``.
     enum Column {
         static let expiry = 4
         static let segment = 5
@@ -58,7 +58,8 @@ extension Entry: Packable {
         + (5...8).map { (column: Int) -> ValidColumn in (column, 0..<0x1_0000_0000) }
 
     // The fields, arranged to compress well. The time is split into milliseconds and a counter, which is usually small.
-    // The frame size is stored minus the payload size, because that difference hardly varies.
+    // Instead of the frame size, a column holds the difference between frame size and payload size, which hardly
+    // varies.
     var columns: Columns {
         [
             sequence, time.rawValue >> 16, time.rawValue & 0xFFFF, offset, Self.column(ofExpiry: expiry),

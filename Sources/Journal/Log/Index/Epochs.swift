@@ -1,6 +1,6 @@
 import Model
 
-/// The epochs of every node that are in the log, and those that the log has forgotten.
+/// Tracks each node's epochs: those that are in the log, and those that the log has forgotten.
 package struct Epochs: Sendable {
     /// The newest known epoch of each node.
     private var newest: [NodeID: Epoch] = [:]

@@ -9,8 +9,8 @@ struct HashList: Sendable {
     private static let searchedCount = 16
 
     private(set) var all: [UInt64] = []
-    /// A hash table with linear probing, at most three quarters full. Its length is a power of two. A slot holds an
-    /// index into `all` plus 1, or 0 if it is free.
+    /// A hash table with linear probing, at most three quarters full. Its length is a power of two. A free slot holds
+    /// 0. A slot that refers to `all[i]` holds i + 1.
     private var slots: [UInt32] = []
 
     func index(of value: UInt64) -> Int? {
@@ -53,7 +53,7 @@ extension HashList {
     init(from reader: inout ByteReader) throws(FormatError) {
         all = try reader.array()
         slots = try reader.array()
-        // A search ends only if the table has a free slot.
+        // Reject a table without a free slot, because a search in it might never end.
         guard slots.count.nonzeroBitCount <= 1, !isOverfull, slots.count(where: { $0 != 0 }) <= all.count,
             Int(slots.max() ?? 0) <= all.count
         else { throw .invalid("hash table") }

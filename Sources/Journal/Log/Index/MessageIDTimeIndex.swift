@@ -3,7 +3,7 @@ import Model
 /// Maps times to local sequences, for messages with an id. After a restart, the log uses this index to skip to the
 /// messages that are still within the duplicate window.
 struct MessageIDTimeIndex: Sendable {
-    /// The time that one mark covers, in milliseconds.
+    /// The length of the time interval that one entry of `marks` covers, in milliseconds.
     private static let interval: Int64 = 10_000
     /// The maximum number of marks. This is more than the duplicate window needs, and limits the memory if message
     /// times are wrong.
@@ -23,8 +23,8 @@ struct MessageIDTimeIndex: Sendable {
         if marks.count > Self.limit, let oldest = marks.keys.min() { marks[oldest] = nil }
     }
 
-    /// The local sequence from which to read to find all messages since `time`, or all messages if `time` is nil.
-    /// Returns nil if there are no such messages.
+    /// Returns the local sequence at which to start reading to find all messages since `time`; nil if there are no such
+    /// messages. If `time` is nil, messages of any age count.
     func start(since time: WallTime?) -> UInt64? {
         let oldest = time.map { $0.milliseconds / Self.interval } ?? .min
         return marks.filter { $0.key >= oldest }.values.min()

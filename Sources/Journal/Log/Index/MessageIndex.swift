@@ -14,7 +14,7 @@ struct MessageIndex: Sendable {
     let deduplication: Deduplication
     /// The number of retained messages.
     private(set) var count = 0
-    /// The total size of their payloads in bytes.
+    /// The total payload size of the retained messages, in bytes.
     private(set) var bytes: UInt64 = 0
     /// The number of messages with a time to live that are not marked as expired.
     private(set) var expiring = 0
@@ -23,7 +23,7 @@ struct MessageIndex: Sendable {
 
     /// How copies of a message are recognized.
     struct Deduplication: Sendable {
-        /// The longest time between two copies.
+        /// The duplicate window: the longest time between two messages that still count as copies.
         let window: Duration
         /// The secret for the hashes of message keys.
         var secret = SipHash.Key.ofProcess
@@ -193,8 +193,8 @@ struct MessageIndex: Sendable {
         return entry
     }
 
-    /// Updates the damage marks of all messages in a segment after it was examined. Returns the entries that are newly
-    /// marked and those that turned out to be undamaged.
+    /// Marks the messages in a segment's damaged byte ranges as damaged, and clears the mark on its other messages.
+    /// Returns the entries that are newly marked and those that turned out to be undamaged.
     mutating func markDamaged(
         inSegment segment: UInt32, _ ranges: [Range<Int>]
     ) -> (damaged: [Entry], whole: [Entry]) {
@@ -234,7 +234,7 @@ struct MessageIndex: Sendable {
         return true
     }
 
-    /// Returns a repaired message to the duplicate index. If its other copies are gone, clears its duplicate flags.
+    /// Puts a repaired message back into the duplicate index. If its other copies are gone, clears its duplicate flags.
     private mutating func restoreCopy(_ number: Int, _ index: Int) {
         let updates = duplicates.markRestored(partitions[number][index].sequence, window: window)
         if updates.isEmpty {

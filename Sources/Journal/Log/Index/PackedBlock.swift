@@ -12,8 +12,9 @@ package protocol Packable: Sendable {
 /// Rows of numbers in frame-of-reference encoding (Goldstein, Ramakrishnan and Shaft, "Compressing Relations and
 /// Indexes", 1998).
 ///
-/// The block stores the lowest number of each column once. A row stores its differences from these minimums, each with
-/// as many bits as the column's largest difference needs. All rows have the same length, so each can be read directly.
+/// The block stores the lowest number of each column once. A row stores only its differences from these minimums. Each
+/// column uses as many bits as its largest difference needs. All rows have the same length, so each can be read
+/// directly.
 package struct PackedBlock: Sendable {
     private var lowest: Packable.Columns
     /// The width of each column in bits, from 0 to 64.

@@ -1,8 +1,8 @@
 import DequeModule
 import Model
 
-/// A list that compresses its elements in blocks. Elements with values similar to those of their neighbours need only a
-/// few bytes.
+/// A list that compresses its elements in blocks. An element needs only a few bytes if its values are close to those of
+/// its neighbours.
 ///
 /// Appending and removing the first element take constant time. Reading an element takes constant time, or logarithmic
 /// time after elements were removed from the middle.
@@ -50,8 +50,8 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
 
     package mutating func append(_ element: Element) {
         tail.append(element)
-        // The tail's limit grows with the list. A short list compresses early to save memory. A long list waits for a
-        // whole block to save time.
+        // The longer the list, the more elements collect in the tail before they are compressed. A short list
+        // compresses early, which saves memory. A long list waits for a whole block, which saves time.
         if tail.count >= Swift.min(Swift.max(packed.count / 8, 16), Self.blockSize) { packTail(keepingRest: true) }
     }
 

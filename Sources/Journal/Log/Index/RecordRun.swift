@@ -6,7 +6,7 @@ struct RecordRun: Sendable {
     /// The approximate memory of one record in bytes, without its payload.
     static let overhead = 256
 
-    // Stored without the other fields of `Sequenced`, which need much more memory.
+    // Only the sequence and the record are stored, because a whole `Sequenced` value needs much more memory.
     private var storage = Deque<(sequence: UInt64, record: Record)>()
     private(set) var bytes = 0
 

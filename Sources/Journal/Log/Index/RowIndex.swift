@@ -50,7 +50,7 @@ struct RowIndex: Sendable {
         return ready.map { Location(partition: $0.value.partition, sequence: $0.key) }
     }
 
-    /// Whether the row version at `sequence` had already been replaced as of the local sequence `through`.
+    /// Whether the row version at `sequence` was replaced at or before the local sequence `through`.
     func isSuperseded(_ sequence: UInt64, by through: UInt64) -> Bool {
         superseded[sequence].map { $0.by <= through } ?? false
     }

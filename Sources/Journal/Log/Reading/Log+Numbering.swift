@@ -34,8 +34,8 @@ extension Log {
     /// Whether the log can still convert the numbers that an earlier run of this node assigned.
     ///
     /// A crash can lose the end of the log, and the next run then reuses those numbers. The node knows where the
-    /// previous run's log ended, but not where older runs ended. Numbers also shift at a restart if the log has
-    /// forgotten one of the topic's partitions.
+    /// previous run's log ended, but not where the logs of older runs ended. Numbers also shift at a restart if the log
+    /// has forgotten one of the topic's partitions.
     private func keepsNumbers(of epoch: Epoch, before current: Origin, in name: TopicName, at now: WallTime) -> Bool {
         let earlier = epochs.lastTimes.keys.filter { $0.node == current.node && $0.epoch < current.epoch }
         guard earlier.max()?.epoch == epoch, let topic = registry.topic(name) else { return false }

@@ -1,8 +1,8 @@
 import Model
 
 extension Log {
-    /// Returns a partition's records from a memory topic, and the offsets between them that are no longer retained. The
-    /// result is empty if there is nothing newer.
+    /// Returns the records that a memory topic's ring buffer holds for one partition, and the ranges of offsets that it
+    /// has lost. The result is empty if the partition has nothing after `read.after`.
     package func ring(_ read: RingRead) -> RingChunk {
         RingChunk(memoryPartition: read.memoryPartition, items: items(for: read))
     }

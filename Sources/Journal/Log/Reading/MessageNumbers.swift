@@ -1,12 +1,13 @@
 import Model
 
-/// Converts between the numbers of a topic's messages and cursors. See ``Bookmark``.
+/// Converts a topic's message numbers to cursors and back. See ``Bookmark``.
 ///
 /// Numbers are not stored. They follow from the offsets and local sequence numbers in the index. If entries are missing
 /// from the index, conversions round so that a reader gets a message twice instead of missing it.
 struct MessageNumbers {
     private let topic: MessageIndex
-    /// The last offsets of the partitions that the log has forgotten. Their messages still count.
+    /// The last offsets of the partitions that the log has forgotten. Their messages still count towards the message
+    /// numbers.
     private let forgotten: Cursor
 
     /// - Parameter heads: the last offsets of all partitions that this process has known.
@@ -19,7 +20,7 @@ struct MessageNumbers {
             })
     }
 
-    /// How many messages had arrived at a local sequence number.
+    /// The number of the topic's messages that arrived up to and including a local sequence number.
     func number(at sequence: UInt64) -> UInt64 {
         topic.partitions.reduce(forgotten.messageCount) { sum, partition in
             let next = partition.firstIndex { $0.sequence > sequence }
@@ -41,7 +42,8 @@ struct MessageNumbers {
         return number(at: receipt.sequence).subtractingWithSaturation(later)
     }
 
-    /// The cursor just before the retained messages that arrived after a local sequence number.
+    /// Returns a cursor from which a reader gets all retained messages that arrived after the local sequence
+    /// `sequence`.
     func cursor(at sequence: UInt64) -> Cursor {
         var cursor = Cursor()
         for partition in topic.partitions {
@@ -56,7 +58,8 @@ struct MessageNumbers {
         func isSeen(_ sequence: UInt64) -> Bool {
             cursor(at: sequence).messageCount.addingWithSaturation(forgotten.messageCount) <= number
         }
-        // Retention has dropped messages after the number. A read from the very start reports them as a gap.
+        // If retention has dropped messages that the reader has not seen, return an empty cursor. The read then reports
+        // them as a gap.
         guard isSeen(0) else { return Cursor() }
         var (low, high) = (UInt64(0), limit)
         while low < high {

@@ -1,6 +1,6 @@
 import Model
 
-/// The newest records on disk, so that reads near the end of the log need no disk access.
+/// Keeps the newest disk records in memory, so that reads near the end of the log need no disk access.
 package struct RecordCache: Sendable {
     private var records = RecordRun()
     /// The cache contains every disk record after this local sequence.

@@ -31,9 +31,9 @@ struct StartResolver {
 
     /// The last offset that this node knows in a partition.
     ///
-    /// A table's cursor is capped at this offset. The reader may come from a node with newer row versions, and then
-    /// receive older ones here. The cap ensures that the reader gets the newer versions again when they reach this
-    /// node.
+    /// A table's cursor is capped at this offset. The reader may have seen newer row versions on another node, and this
+    /// node may then send it older ones. The cap ensures that the reader gets the newer versions again when they reach
+    /// this node.
     private func head(of partition: Partition) -> UInt64 {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
     }

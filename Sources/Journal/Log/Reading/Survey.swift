@@ -5,11 +5,11 @@ import Model
 package struct SurveyRead: Sendable {
     package let topic: TopicName
     package let generation: UInt32
-    /// Only messages after this cursor.
+    /// The survey returns only messages after this cursor.
     package let cursor: Cursor
-    /// Only messages up to this local sequence. The reply waits until all of them are appended.
+    /// The survey returns only messages up to this local sequence. The reply waits until all of them are appended.
     package let through: UInt64
-    /// Only messages with a time between `from` and `until`.
+    /// The survey returns only messages with a time between `from` and `until`.
     package let from: WallTime?
     package let until: WallTime?
     /// The maximum number of messages to return.
@@ -36,7 +36,7 @@ package struct SurveyPage: Sendable {
     /// The partitions and files that the locations refer to by number.
     package var partitions: [Partition] = []
     package var files: [String] = []
-    /// The messages that are only in memory, by local sequence. A topic can have messages both there and on disk.
+    /// The messages that are only in memory, by local sequence. A topic can have messages both in memory and on disk.
     package var records: [UInt64: Record] = [:]
     /// The cursor after the last returned message.
     package var cursor: Cursor

@@ -81,8 +81,9 @@ extension Log {
         // Waiting reads can continue: they find the repaired records or a permanent gap.
         defer { repairs.version += 1 }
         if number == segments.order.last { try endSegment() }
-        // Write a checkpoint first, to record that the next segment is synced. The repair changes this segment's
-        // length, which the next segment's header stores. Recovery could mistake that mismatch for an unfinished write.
+        // Write a checkpoint first, to record that the next segment is synced. The next segment's header stores this
+        // segment's length, and the repair changes that length. Recovery could mistake that mismatch for an unfinished
+        // write.
         try writeCheckpoint()
         return try insert(repairs.damaged[number]!, into: number)
     }
@@ -181,8 +182,8 @@ extension Log {
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
         for (index, part) in damage.parts.enumerated() {
             var next = part.after + 1
-            // A part has a limited number of free sequences. Give priority to the records with the fewest chances to
-            // fit into a later part.
+            // A part has a limited number of free sequences. Give priority to the records that have the fewest later
+            // parts to go into.
             let here = waiting.indices.filter { waiting[$0].parts.contains(index) }.sorted { left, right in
                 (waiting[left].last, left) < (waiting[right].last, right)
             }

@@ -38,7 +38,7 @@ struct Repairs: Sendable {
         case settled
     }
 
-    /// By segment number.
+    /// The known damage in each segment, keyed by segment number.
     var damaged: [UInt32: Damage] = [:]
     /// Segments in which a read found damage and that must be examined.
     var suspects: Set<UInt32> = []
@@ -55,8 +55,8 @@ struct Repairs: Sendable {
                 || damaged.values.contains { !$0.found.isEmpty || $0.missingRuns.contains { $0.state == .wanted } })
     }
 
-    /// The lowest local sequence at which a repair may restore a record in this range of positions. Returns nil if no
-    /// repair is pending for the range. Only then may the range be reported as absent.
+    /// Returns the lowest local sequence at which a pending repair may insert a record from this range of positions;
+    /// nil if no repair is pending for the range. The range may be reported as absent only if the result is nil.
     func firstRecoverable(_ origin: Origin, _ slot: Slot, from: UInt64, to: UInt64) -> UInt64? {
         guard isEnabled, !damaged.isEmpty else { return nil }
         return damaged.values.compactMap { damage in
@@ -75,7 +75,7 @@ struct Repairs: Sendable {
 package struct RepairCounters: Sendable, Equatable {
     /// The number of damaged parts found.
     package var partsFound: UInt64 = 0
-    /// The number of records written back from peers.
+    /// The number of records that were recovered from peers and written back to the log.
     package var recordsRepaired: UInt64 = 0
     /// The number of repaired segments.
     package var segmentsRepaired: UInt64 = 0

@@ -2,7 +2,7 @@ import Model
 
 /// The progress of the scrub, which checks the closed segments from the oldest to the newest.
 struct Scrubbing: Sendable {
-    /// The segment being checked; nil between two passes.
+    /// The segment being checked; nil before each pass over the closed segments starts.
     var segment: UInt32?
     /// The file position at which the next step starts.
     var position = 0
@@ -29,7 +29,8 @@ extension Log {
         return completeScrub(try ticket.perform(on: storage))
     }
 
-    /// Like ``scrub()``, but leaves the disk access to the returned ticket. Returns nil if the pass has ended.
+    /// Like ``scrub()``, but leaves the disk access to the returned ticket. Returns nil if this pass has checked all
+    /// closed segments.
     package mutating func beginScrub() -> ScrubTicket? {
         guard scrubbing.segment.map(segments.contains) == true || scrubNextSegment() else { return nil }
         return scrubbing.segment.map {
@@ -95,6 +96,6 @@ package struct ScrubTicket: Sendable {
 package struct ScrubOutcome: Sendable {
     let segment: Segment
     var isHeaderValid = true
-    /// Nil if the segment has no more batches.
+    /// The part that was read; nil if the segment has no more batches.
     var step: SegmentStep?
 }

@@ -22,7 +22,7 @@ final class AdmissionControl: Sendable {
     }
 
     /// Counts a new connection and returns its permit. End the permit when the connection closes. Returns nil if a
-    /// limit is exceeded by so much that the connection must be closed at once.
+    /// limit is exceeded by more than `connectionMargin`. The caller must then close the connection at once.
     func accept(_ remote: SocketAddress?) -> ConnectionPermit? {
         let address = NetworkAddress(remote).flatMap { isCounted($0) ? $0.subscriber : nil }
         let count = counter.enter()

@@ -10,7 +10,7 @@ package struct UpgradeRateLimiter: Sendable {
 
     private var bucket: TokenBucket
     private let interval: Duration
-    /// The latest retry time that has been assigned.
+    /// The furthest retry time that any refused client has been given.
     private var promised: MonotonicTime
 
     package init(burst: Int, perSecond: Int, at now: MonotonicTime) {

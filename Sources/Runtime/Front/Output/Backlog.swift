@@ -11,7 +11,8 @@ import NIOCore
 final class Backlog {
     /// A backlog starts when more bytes than this are queued for a client: 2 MiB.
     static let threshold = 2 << 20
-    /// How many bytes are written before the loop serves other clients: 256 KiB, or one message.
+    /// How many bytes of the backlog the loop writes before it serves other clients: 256 KiB. A larger message is still
+    /// written whole.
     fileprivate static let bytesPerTurn: UInt64 = 262_144
 
     fileprivate enum Entry {
@@ -21,10 +22,11 @@ final class Backlog {
 
     fileprivate var entries = Deque<Entry>()
     fileprivate var isScheduled = false
-    /// Whether the backlog itself is being written. That output goes to the socket.
+    /// Whether the loop is writing out the backlog. Meanwhile, writes go to the socket instead of back into the
+    /// backlog.
     fileprivate(set) var isWriting = false
 
-    /// Adds encoded output, which must not overtake the waiting messages.
+    /// Adds encoded output to the end of the backlog, so that it does not overtake the waiting messages.
     func append(_ bytes: ByteBuffer, frames: Int) { entries.append(.bytes(bytes, frames: frames)) }
 }
 
@@ -33,7 +35,8 @@ extension ClientConnection {
     /// in the log, so the client cannot catch up on them later.
     private static let unreadPresenceLimit = 4_096
 
-    /// Whether the caller may write a notice now. If not, the notice is in the backlog or the connection is closing.
+    /// Returns true if the caller may write the notice now. Returns false if this call has added the notice to the
+    /// backlog, or if the connection is closing.
     ///
     /// - Parameter session: the connection's own session, or that of a branch.
     func admit(_ notice: Notice, for session: ConnectionID) -> Bool {

@@ -19,7 +19,8 @@ extension ClientConnection {
         if outbound.queue.isEmpty { loop.stopDirectSend(connection) }
         outbound.queue.append(bytes)
         outbound.queuedBytes += bytes.readableBytes
-        // Held output does not count as congestion, so only this check limits its size.
+        // Output that is held back (see `isOutputHeld`) does not count as congestion, so only this check limits its
+        // size.
         if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
         if outbound.isFull { sendQueue() }
         // Flush even if nothing is left to send, because the flush resets the compression budget.

@@ -1,7 +1,8 @@
 import NIOCore
 import WebSocket
 
-/// Creates the WebSocket frames of one loop, compressed if this was negotiated and saves bytes. Confined to its loop.
+/// Creates the WebSocket frames of one loop. It compresses a frame if the client negotiated compression and the result
+/// is smaller. Confined to its loop.
 struct FrameCompressor: ~Copyable {
     /// How many bytes a loop compresses between two flushes: 4 MiB, which can take 0.2 s. Further messages are sent
     /// uncompressed (RFC 7692 §6), so that a burst does not block the loop.

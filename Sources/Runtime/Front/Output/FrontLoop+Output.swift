@@ -2,10 +2,10 @@ import Broker
 import Model
 import NIOCore
 
-/// Sends a loop's encoded output to the sockets. All frames written during a tick are sent at the end of that tick,
-/// with one system call per connection.
+/// Sends a loop's encoded output to the sockets. The loop collects frames until its next flush; this period is called a
+/// tick. The flush sends them with one system call per connection.
 ///
-/// Until then, the frames of each list are in one of the ``SharedBatches``.
+/// Until the flush, the frames for each list in the ``Hub`` wait in one of the ``SharedBatches``.
 extension FrontLoop {
     /// Adds a message to a list's shared batch, once for each batched wire form in use. Connections that are excluded
     /// from the batch get the frame through their own queues.
@@ -162,8 +162,8 @@ extension FrontLoop {
 
     // MARK: Descriptors
 
-    /// The entry in ``descriptors`` of a connection that does not allow direct sends: it uses TLS, has queued frames,
-    /// or is closing.
+    /// The value in ``descriptors`` that disables direct sends. It is set if the connection uses TLS, has queued
+    /// frames, or is closing.
     static var noDirectSend: CInt { -1 }
 
     /// Allows fan-out to write directly to a connection's socket. The connection must have no other pending output.

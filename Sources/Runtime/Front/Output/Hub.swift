@@ -1,9 +1,10 @@
 import Broker
 
-/// The lists of live receivers of one loop, one for each topic.
+/// Keeps a list for each topic of the connections on this loop that receive its live messages.
 ///
 /// Each message is sent to all receivers on a list, so a list is a contiguous array of connections, with a parallel
-/// array of their wire forms. Confined to its loop. Iteration is not affected by later changes.
+/// array of their wire forms. Confined to its loop. ``members(of:)`` returns a snapshot, so a list may change while a
+/// caller iterates over it.
 package struct Hub {
     private var lists: [List?] = []
 

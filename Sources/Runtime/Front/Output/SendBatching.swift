@@ -3,9 +3,10 @@ import Model
 
 /// Whether to send a message to many sockets with one system call, through io_uring(7). See ``SendRing``.
 package enum SendBatching: String, CaseIterable, Sendable {
-    /// Only if a measurement at startup shows that it is faster on this machine. See ``SendRing/isFaster``.
+    /// Uses io_uring only if a measurement at startup shows that it is faster on this machine. See
+    /// ``SendRing/isFaster``.
     case automatic = "auto"
-    /// Whenever the kernel allows it.
+    /// Uses io_uring whenever the kernel allows it.
     case always
     case never
 
@@ -41,7 +42,7 @@ extension SendRing {
             close(near)
             close(far)
         }
-        // Compare the fastest rounds, because they were disturbed least.
+        // Compare the fastest round of each method, because other activity on the machine affected it least.
         var (separate, together) = (Duration.seconds(1), Duration.seconds(1))
         withUnsafeBytes(of: UInt8(0)) { byte in
             for _ in 0..<measuredRounds {

@@ -47,7 +47,7 @@ struct SharedBatches {
     }
 }
 
-/// The frames that one tick writes to one list, concatenated for each wire form.
+/// The frames written to one list since the last flush. Frames with the same wire form are concatenated.
 final class SharedBatch {
     /// If a batch has more bytes than this, it is sent before the tick ends.
     static let byteLimit = 131_072
@@ -71,7 +71,7 @@ final class SharedBatch {
         if bytes[Int(form)]?.writeImmutableBuffer(frame) == nil { bytes[Int(form)] = frame }
     }
 
-    /// Counts a message whose frames were added in all forms.
+    /// Counts a message. Call it once, after appending the message's frame in every wire form.
     func countFrame() { frameCount += 1 }
 
     func exclude(_ connection: ConnectionID) { excluded.insert(connection) }

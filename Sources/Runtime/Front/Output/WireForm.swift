@@ -23,7 +23,7 @@ package enum WireForm: Equatable, Sendable {
     /// its own head and tail. If head, tail and compression also match, they share the whole frame.
     case branch
 
-    /// The loop's index for a form.
+    /// The position of a form in ``FrontLoop/forms``.
     package typealias Index = UInt16
 
     /// Whether all subscribers with this form get the same bytes, so that they can share a batch.
@@ -128,7 +128,7 @@ extension FrontLoop {
         }
     }
 
-    /// The loop's index for a form.
+    /// Returns the position of a form in `forms`. Adds the form if it is new.
     func index(of form: WireForm) -> WireForm.Index {
         if let known = forms.firstIndex(of: form) { return WireForm.Index(known) }
         precondition(forms.count <= Int(WireForm.Index.max), "too many wire forms")

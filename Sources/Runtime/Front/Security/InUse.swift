@@ -1,6 +1,6 @@
 import Synchronization
 
-/// A value that many threads read and a reload replaces. Readers keep the value that they have read.
+/// A value that many threads read. A configuration reload replaces it, without affecting copies that were already read.
 final class InUse<Value: Sendable>: Sendable {
     private let state: Mutex<Value>
 

@@ -8,9 +8,9 @@ package struct SecuritySettings: Sendable, Equatable {
     package var keyFile: String
     /// The certificate authorities for client certificates, in PEM format; nil if clients need none.
     package var clientAuthorityFile: String?
-    /// Default `none`.
+    /// Whether clients must present a certificate. Default `none`.
     package var clientAuthentication = ClientAuthentication.none
-    /// Default TLS 1.2.
+    /// The oldest TLS version that is accepted. Default TLS 1.2.
     package var minimumVersion = MinimumVersion.tls12
 
     /// Whether clients must present a certificate. The certificate only allows the connection; the client still

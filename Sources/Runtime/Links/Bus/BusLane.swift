@@ -40,13 +40,14 @@ final class BusLane {
     /// The descriptor to poll while the lane is blocked.
     var pollDescriptor: Int32 { descriptor }
 
-    /// The descriptor to poll until nanomsg has written everything to the kernel; nil if there is no connection.
+    /// The descriptor to poll at shutdown, to wait until nanomsg has passed all data to the kernel. Nil if there is no
+    /// connection.
     var drainDescriptor: Int32? {
         guard let socket, sealer != nil, descriptor >= 0, socket.isConnected else { return nil }
         return descriptor
     }
 
-    /// A lower bound for the counters of future frames; nil without a session.
+    /// The counter that the next encrypted frame will get; nil if there is no session.
     var nextCounter: UInt64? { sealer?.nextCounter }
 
     /// Opens the connection, or reconnects. Data in transit may be lost. Returns an error if nanomsg rejects the
@@ -68,7 +69,7 @@ final class BusLane {
         }
     }
 
-    /// Encrypts for a new session from now on. Drops the queue of the old session, and returns its size in bytes.
+    /// Switches to a new session. Drops the frames queued for the old session, and returns their total size in bytes.
     func startSession(_ sealer: FrameSealer) -> Int {
         let dropped = dropQueue()
         self.sealer = sealer
@@ -97,7 +98,7 @@ final class BusLane {
         helloPause = min(helloPause * 2, settings.helloIntervalLimit)
     }
 
-    /// Sends a hello soon if there is no session.
+    /// If there is no session, makes the next hello due now and resets the backoff.
     func sendHelloSoon(to now: MonotonicTime, settings: BusSettings) {
         guard sealer == nil else { return }
         helloTime = min(helloTime, now)

@@ -27,13 +27,14 @@ final class BusConnection {
 ///
 /// Anyone who reaches the port can connect. A connection must authenticate within ``BusSettings/authenticationTimeout``
 /// by sending a frame encrypted with the cluster key. At most ``BusSettings/unauthenticatedLimit`` connections may be
-/// unauthenticated. At that limit, a new connection evicts the oldest one from the address with the most
-/// unauthenticated connections. So a flood from a few addresses never closes connections from other addresses.
+/// unauthenticated. At that limit, each new connection evicts another: the port finds the address with the most
+/// unauthenticated connections, and closes the oldest of them. So a flood from a few addresses never closes connections
+/// from other addresses.
 final class BusPort {
-    /// How long to stop accepting if the process is out of file descriptors and no unauthenticated connection can be
-    /// closed.
+    /// How long the port stops accepting connections when the process runs out of file descriptors. It pauses only if
+    /// it has no unauthenticated connection to close instead.
     private static let pause = Duration.milliseconds(100)
-    /// Maximum number of connections accepted before frames are processed again.
+    /// The port accepts at most this many connections in a row, then goes back to reading frames.
     private static let turn = 64
 
     private let listener: Int32
@@ -77,7 +78,7 @@ final class BusPort {
     func receive(
         wants: (UnsafeRawBufferPointer, Int) -> Bool, frame: (UnsafeRawBufferPointer, BusConnection) -> Void
     ) {
-        // A frame from one connection may have closed another.
+        // Check `isOpen`, because processing a frame on one connection can close another connection.
         for connection in ready where connection.isOpen {
             if !read(connection, wants: wants, frame: frame) { close(connection) }
         }
@@ -89,7 +90,8 @@ final class BusPort {
     /// Records that a peer has authenticated on a connection.
     ///
     /// The peer's earlier connections may be dead, so only a few are kept. Connections that have sent only hellos are
-    /// closed first, because hellos can be replayed. After those, the longest-silent connections are closed.
+    /// closed first, because hellos can be replayed. After those, the connection that has been silent longest is
+    /// closed.
     func markAuthenticated(_ connection: BusConnection, _ node: NodeID, inSession isInSession: Bool) {
         connection.heard = LinkClock.now()
         if isInSession { connection.isInSession = true }

@@ -32,8 +32,8 @@ final class BusReceiver {
         port.close()
     }
 
-    /// Decides whether to buffer a long frame that is incomplete. Only frames of a session are buffered, so that
-    /// unauthenticated senders cannot use up memory. Skipped frames are counted.
+    /// Decides whether to buffer a long frame that is incomplete. Only hellos and frames from an open session are
+    /// buffered, so that unauthenticated senders cannot use up memory. Skipped frames are counted.
     private func wants(_ beginning: UnsafeRawBufferPointer, _ length: Int) -> Bool {
         switch SealedHeader.read(beginning) {
         case .failure(let reason): counters.drop(reason)
@@ -107,7 +107,8 @@ final class BusReceiver {
         let needsHello = hasUnknownBoot
         bus.state.withLock { state in
             state.counters.add(counted)
-            // The sender may be a peer that has restarted. Send a hello at once to open a new session.
+            // A frame arrived from an unknown process, which may be a peer that has restarted. Send a hello at once to
+            // open a new session.
             if needsHello { state.commands.append(.sendHellos) }
         }
         if needsHello { bus.wakeup.wake() }

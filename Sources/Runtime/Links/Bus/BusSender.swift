@@ -12,8 +12,8 @@ final class BusSender {
     private let bus: BusCore
     private let hellos: HelloSealer
     private var lanes: [NodeID: BusLane] = [:]
-    /// The first frame counter for the next session, higher than any used so far. A counter must never repeat under the
-    /// same key, and a session that reopens after a disconnect may get the same key.
+    /// The first frame counter for the next session, higher than any that an ended session used. A counter must never
+    /// repeat under the same key, and a session that reopens after a disconnect may get the same key.
     private var freshCounter: UInt64 = 1
     private var counters = LinkCounters()
     private var events: [BusEvent] = []

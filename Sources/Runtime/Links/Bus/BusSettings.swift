@@ -2,7 +2,7 @@ import Model
 
 /// Limits and timeouts of a bus. The defaults are based on measurements.
 package struct BusSettings: Sendable {
-    /// Maximum size of a received frame in bytes, encrypted. A larger one closes the connection. Default 2 MiB.
+    /// Maximum size of a received frame in bytes, before decryption. A larger one closes the connection. Default 2 MiB.
     package var receiveLimit = 2 * 1024 * 1024
     /// Size of the socket buffers of each connection in bytes. Default 1 MiB.
     package var socketBuffer = 1024 * 1024
@@ -21,7 +21,8 @@ package struct BusSettings: Sendable {
     package var idleTimeout = Duration.seconds(60)
     /// How many older connections of a peer are kept besides its latest one. Default 2.
     package var connectionsPerPeer = 2
-    /// First interval between hellos to a peer without a session. It doubles each time. Default 200 ms.
+    /// How long to wait before repeating the first hello to a peer without a session. The wait doubles with each hello.
+    /// Default 200 ms.
     package var helloInterval = Duration.milliseconds(200)
     /// Longest interval between hellos. Default 1 s.
     package var helloIntervalLimit = Duration.seconds(1)
@@ -64,8 +65,8 @@ package enum BusError: Error, Equatable, Sendable, CustomStringConvertible {
 
 /// An event that the bus reports to its owner.
 package enum BusEvent: Sendable, Equatable {
-    /// A session with this peer process was opened, using this version of the wire format. No more frames of an earlier
-    /// session follow.
+    /// A session with this peer process was opened, using this version of the wire format. After this event, the bus
+    /// delivers no frames from an earlier session with the peer.
     case opened(NodeID, peerBoot: Boot, version: UInt8)
     /// An authenticated frame of the session.
     case frame(NodeID, boot: Boot, [UInt8])

@@ -24,7 +24,7 @@ struct BusState {
 
     /// The size of the frames queued for one peer, here and in the send thread.
     struct Queue {
-        /// In bytes.
+        /// The total size of the frames, in bytes.
         var bytes = 0
         /// Whether a frame was dropped and the owner waits for ``BusEvent/writable(_:)``.
         var refused = false

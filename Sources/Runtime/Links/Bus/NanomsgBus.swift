@@ -3,9 +3,9 @@ import Synchronization
 
 /// Encrypted connections between nodes, based on the nanomsg pipeline protocol over TCP.
 ///
-/// The node listens as a `NN_PULL` socket, and has one `NN_PUSH` socket for each peer. Delivery is not guaranteed:
-/// frames may be lost when a connection or a process ends. But each frame that arrives is authenticated, in order, and
-/// not duplicated.
+/// The node's listening port behaves like a `NN_PULL` socket. For sending, the node has one `NN_PUSH` socket for each
+/// peer. Delivery is not guaranteed: frames may be lost when a connection or a process ends. But each frame that
+/// arrives is authenticated, in order, and not duplicated.
 package final class NanomsgBus: Sendable {
     private let core: BusCore
     private let receiving: LinkThread
@@ -39,7 +39,8 @@ package final class NanomsgBus: Sendable {
     package var counters: LinkCounters { core.state.withLock { $0.counters } }
 
     /// Connects to a node, and sends hellos until there is a session. If the node is already connected, this reconnects
-    /// only if the address has changed. Calls that would exceed ``BusSettings/peerLimit`` are ignored and counted.
+    /// only if the address has changed. Calls that would exceed ``BusSettings/peerLimit`` are ignored and counted as
+    /// ``DropReason/unreachable``.
     package func connect(_ node: NodeID, at hostPort: HostPort) {
         core.command { state in
             guard state.queues[node] != nil || state.queues.count < core.settings.peerLimit else {

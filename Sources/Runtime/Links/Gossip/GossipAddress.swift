@@ -55,7 +55,7 @@ struct GossipAddress: Hashable, Sendable {
         return addresses
     }
 
-    /// Converts the address. A mapped IPv4 address becomes a normal one.
+    /// The address as host and port. An IPv4-mapped IPv6 address is converted to plain IPv4.
     var hostPort: HostPort {
         bytes.withUnsafeBytes { raw in
             let port = UInt16(raw[2]) << 8 | UInt16(raw[3])

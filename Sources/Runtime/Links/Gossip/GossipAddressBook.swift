@@ -6,7 +6,7 @@ import Model
 /// of a name, and the name is looked up again each time.
 final class GossipAddressBook {
     private struct Entry {
-        /// In the resolver's order; empty if the name was unknown.
+        /// The addresses in the resolver's order; empty if the name was unknown.
         var addresses: [GossipAddress]
         var expiry: MonotonicTime
     }
@@ -31,13 +31,13 @@ final class GossipAddressBook {
             return address
         }
         let known = entries[hostPort]?.addresses ?? []
-        // If the resolver is busy, the next packet asks again.
+        // If the resolver's queue is full, the lookup is retried when the next packet is sent.
         if resolver.ask(hostPort) { store(Entry(addresses: known, expiry: now + settings.nameLifetime), for: hostPort) }
         return known.first
     }
 
-    /// The addresses to which a hello can be sent at once. Empty for a name that must be looked up first:
-    /// ``resolved(_:to:at:)`` returns its addresses later.
+    /// Returns the addresses to send a hello to now. If the name must be looked up first, the result is empty, and
+    /// ``resolved(_:to:at:)`` returns the addresses later.
     func addressesForHello(of hostPort: HostPort) -> [GossipAddress] {
         if let address = literal(hostPort) { return [address] }
         guard resolver.ask(hostPort), pendingHellos.count < settings.addressLimit else {

@@ -4,7 +4,7 @@ import Synchronization
 
 /// The thread of a gossip socket. It owns the sessions, and encrypts and decrypts all packets.
 final class GossipLoop {
-    /// Maximum number of packets received before commands are processed again.
+    /// The thread receives at most this many packets in a row, then goes back to processing commands.
     private static let turn = 256
 
     private final class Peer {
@@ -34,11 +34,11 @@ final class GossipLoop {
     private var sessions: LinkSessions
     private var peers: [Boot: Peer] = [:]
     private var budget: TokenBucket
-    /// The first packet counter for the next session, higher than any used so far. A counter must never repeat under
-    /// the same key, and a session that reopens after an eviction may get the same key.
+    /// The first packet counter for the next session, higher than any that an ended session used. A counter must never
+    /// repeat under the same key, and a session that reopens after an eviction may get the same key.
     private var freshCounter: UInt64 = 1
     private var counters = LinkCounters()
-    /// When the next refusal may be reported.
+    /// The earliest time at which another refused hello may be reported.
     private var refusalTime = MonotonicTime.zero
     private var events: [GossipEvent] = []
     private var buffer = [UInt8](repeating: 0, count: 65_536)
@@ -100,7 +100,8 @@ final class GossipLoop {
             send(sessions.hello(to: nil, firstCounter: freshCounter), to: address)
             return counters.drop(.noSession)
         }
-        // A silent peer may have lost the session, or the last step of the handshake was lost. So send another hello.
+        // A silent peer may have lost its session, or may have missed the last step of the handshake. So send another
+        // hello.
         if peer.silentPackets >= core.settings.silentPacketLimit {
             send(sessions.hello(to: end, firstCounter: peer.sealer.nextCounter), to: address)
         } else {

@@ -17,7 +17,8 @@ package struct GossipSettings: Sendable {
     package var answerRate = 200
     /// Minimum interval between reports of refused hellos. Default 10 s.
     package var refusalInterval = Duration.seconds(10)
-    /// After this many packets to a silent peer, a hello is sent with each further packet. Default 4.
+    /// Once this many packets have gone to a peer without any answer, the socket sends a hello with each further
+    /// packet. Default 4.
     package var silentPacketLimit = 4
     /// How long the addresses of a name are cached. Default 30 s.
     package var nameLifetime = Duration.seconds(30)
@@ -43,7 +44,7 @@ package enum GossipError: Error, Equatable, Sendable, CustomStringConvertible {
 
 /// An event that the gossip socket reports to its owner. `at` is the numeric address of the sender.
 package enum GossipEvent: Sendable, Equatable {
-    /// There is a session with this peer process. Repeated when the node answers a hello.
+    /// There is a session with this peer process. The event is repeated whenever the peer answers a hello.
     case met(NodeID, boot: Boot, at: HostPort)
     /// A hello came from a node that cannot be a peer. Reported at most once per ``GossipSettings/refusalInterval``.
     case refused(at: HostPort, DropReason)

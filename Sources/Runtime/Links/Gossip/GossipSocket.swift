@@ -66,7 +66,7 @@ final class GossipCore: Sendable {
         var isClosing = false
     }
 
-    /// Size of a command without its packet, for the queue limit.
+    /// The number of bytes that each command counts towards the queue limit, in addition to its packet.
     private static let commandCost = 64
 
     let identity: LinkIdentity

@@ -5,7 +5,7 @@ import Model
 struct UDPSocket: Sendable {
     /// The descriptor to poll.
     let descriptor: Int32
-    /// `AF_INET6`, which also reaches IPv4 through mapped addresses, or `AF_INET`.
+    /// The address family: `AF_INET` or `AF_INET6`. An IPv6 socket also reaches IPv4 hosts, through mapped addresses.
     let family: Int32
 
     /// Binds a socket to a numeric address or a name of this machine.

@@ -1,8 +1,8 @@
 /// The secret keys of a cluster: up to three. The first one encrypts, and all of them decrypt.
 ///
 /// To rotate keys: add the new key as the last line on every node, then move it to the first line, then remove the old
-/// one. So the order may differ between nodes. For this reason, frames refer to a key by an index that is derived from
-/// the key itself.
+/// one. During a rotation, the order of the keys differs between nodes. Frames therefore identify a key by an index
+/// derived from its bytes, not by its position.
 package struct ClusterKeyRing: Sendable, CustomStringConvertible {
     /// Length of a key, in bytes.
     package static let keyLength = 32

@@ -30,10 +30,10 @@ package enum LinkChannel: UInt8, Sendable {
     case gossip = 2
 }
 
-/// One end of a session: a node and the run of its process.
+/// One end of a session: a specific process of a node.
 package struct LinkEnd: Hashable, Sendable {
     package let node: NodeID
-    /// Identifies the run of the node's process.
+    /// Identifies the node's process. It changes at each restart.
     package let boot: Boot
 
     package init(node: NodeID, boot: Boot) {

@@ -7,13 +7,14 @@ import Model
 /// - key index: 1 byte
 /// - boot of the sender: 16 bytes
 ///
-/// In a hello, a nonce of 12 bytes follows; in data, a counter of 8 bytes. Then come the ciphertext and the tag.
+/// The header is followed by a 12-byte nonce in a hello, or by an 8-byte counter in a data frame. Then come the
+/// ciphertext and the tag.
 package struct SealedHeader: Equatable, Sendable {
     /// The version that this build reads and writes.
     package static let version: UInt8 = 1
     /// Length of the header, in bytes.
     package static let length = 19
-    /// Length of the counter in data, in bytes.
+    /// Length of the counter in a data frame, in bytes.
     package static let counterLength = 8
     /// How many bytes encryption adds to data: header, counter and tag.
     package static let dataOverhead = length + counterLength + SealingSize.tag
@@ -31,7 +32,7 @@ package struct SealedHeader: Equatable, Sendable {
     package let kind: Kind
     /// The index of the cluster key in use.
     package let keyIndex: UInt8
-    /// The run of the sender's process.
+    /// Identifies the sender's process.
     package let boot: Boot
 
     package init(kind: Kind, keyIndex: UInt8, boot: Boot) {

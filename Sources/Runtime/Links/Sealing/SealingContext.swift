@@ -16,7 +16,8 @@ package final class SealingContext {
 
     deinit { EVP_CIPHER_CTX_free(context) }
 
-    /// Writes ciphertext and tag to `destination`, which must have exactly their size and must not overlap `plaintext`.
+    /// Encrypts `plaintext`, and writes the ciphertext and the tag to `destination`. The destination must fit them
+    /// exactly, and must not overlap `plaintext`.
     package func seal(
         _ plaintext: UnsafeRawBufferPointer, authenticating header: UnsafeRawBufferPointer,
         nonce: UnsafeRawBufferPointer, into destination: UnsafeMutableRawBufferPointer
@@ -51,7 +52,7 @@ package final class OpeningContext {
 
     deinit { EVP_CIPHER_CTX_free(context) }
 
-    /// Decrypts ciphertext and tag. Returns nil if the tag is invalid.
+    /// Verifies and decrypts `sealed`, which is the ciphertext followed by the tag. Returns nil if the tag is invalid.
     package func open(
         _ sealed: UnsafeRawBufferPointer, authenticating header: UnsafeRawBufferPointer, nonce: UnsafeRawBufferPointer
     ) -> [UInt8]? {

@@ -64,7 +64,7 @@ extension DropReason {
 
 /// Counts the traffic of a link and what it dropped.
 package struct LinkCounters: Sendable, Equatable {
-    /// Sent frames or packets, without hellos.
+    /// The number of frames or packets sent, not counting hellos.
     package var sent: UInt64 = 0
     /// Received and verified frames or packets.
     package var received: UInt64 = 0

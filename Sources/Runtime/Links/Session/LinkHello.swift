@@ -31,11 +31,11 @@ package struct LinkHello: Equatable, Sendable {
     /// A value that the receiver must return in its echo. It changes when a session with that peer opens or ends, so a
     /// replayed hello never matches.
     package var ticket: UInt64
-    /// What the sender knows about the receiver; nil if it has received nothing.
+    /// What the sender knows about the receiver; nil if the sender has no hello from the receiver to echo.
     package var echo: Echo?
     /// Whether the sender has a session with the process named in `echo`.
     package var hasSession: Bool
-    /// A lower bound for the counters of all frames that the sender encrypts from now on.
+    /// Every frame that the sender encrypts from now on has this counter or a higher one.
     package var firstCounter: UInt64
     /// The wire format versions that the sender can use. Two nodes need a common version to open a session.
     package var versions: WireVersions

@@ -6,9 +6,9 @@ import Model
 /// - B → A: hello with an echo of A. A opens the session.
 /// - A → B: hello with an echo of B. B opens the session.
 ///
-/// A session opens only if the hello echoes two values: this process's boot, and the ticket that this node currently
-/// expects from the peer. The peer can learn the ticket only from a recent hello, so a replayed hello never opens or
-/// replaces a session. The node answers other hellos without storing any state.
+/// A session opens only if the hello echoes two values: the id of this process (its boot), and the ticket that this
+/// node currently expects from the peer. The peer can learn the ticket only from a recent hello, so a replayed hello
+/// never opens or replaces a session. The node answers other hellos without storing any state.
 ///
 /// On the bus, each peer has one session, which is replaced when the peer restarts. The gossip link allows two sessions
 /// per node: the membership protocol must reach both the old and the new process to find out whether the old process is
@@ -22,7 +22,8 @@ package struct LinkSessions: Sendable {
         package let ticket: UInt64
         /// The peer's latest ticket, which this node must echo.
         package fileprivate(set) var peerTicket: UInt64
-        /// Increases whenever the peer is heard from. The session with the lowest value is evicted first.
+        /// When the peer was last heard from, as a value of the logical `clock`. The session with the lowest value is
+        /// evicted first.
         fileprivate var heard: UInt64
     }
 
@@ -37,7 +38,7 @@ package struct LinkSessions: Sendable {
         package var ended: LinkEnd?
         /// Whether to answer with a hello.
         package var answer = false
-        /// Why the hello had no effect, if this should be counted.
+        /// Why the hello was rejected; nil if it does not count as a drop.
         package var dropped: DropReason?
 
         package init(
@@ -145,7 +146,7 @@ package struct LinkSessions: Sendable {
     private mutating func forget(_ end: LinkEnd) -> LinkEnd {
         sessions[end.node]?.removeAll { $0.boot == end.boot }
         if sessions[end.node]?.isEmpty == true { sessions[end.node] = nil }
-        // From now on, hellos that belong to the old session are rejected.
+        // Change the ticket, so that hellos from the old session are rejected from now on.
         defaultTicket = newTicket()
         return end
     }
@@ -192,8 +193,8 @@ package struct LinkSessions: Sendable {
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if runsPerNode == 1, let replaced = own.first {
-            // `defaultTicket` can stay the same: the hello echoed the old session's ticket, which ends with that
-            // session.
+            // `defaultTicket` can stay the same: the hello echoed the old session's ticket, and that ticket becomes
+            // invalid when the session is removed.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }

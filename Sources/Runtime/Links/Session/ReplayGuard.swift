@@ -1,13 +1,13 @@
 /// Detects replayed frames by their counters.
 package struct ReplayGuard: Sendable {
-    /// How far a gossip packet may be behind the highest counter.
+    /// A gossip packet is rejected if its counter is this far or further below the highest counter received.
     package static let window: UInt64 = 1024
 
     private var highest: UInt64
-    /// One bit for each of the last 1,024 counters, at `counter mod 1024`; nil on the bus, where frames arrive in
-    /// order.
+    /// Records which of the last 1,024 counters were received, in bit `counter mod 1024`. Nil on the bus, where frames
+    /// arrive in order.
     private var taken: [UInt64]?
-    /// Lower counters do not belong to this session.
+    /// The lowest counter that is valid in this session.
     private let first: UInt64
 
     /// - Parameter first: the lowest counter that the peer uses in this session.

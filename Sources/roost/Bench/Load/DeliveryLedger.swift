@@ -38,7 +38,8 @@ struct DeliveryLedger {
     /// The time in nanoseconds from when a message was due until a subscriber received it.
     private(set) var latency = Histogram<UInt64>(numberOfSignificantValueDigits: .three)
 
-    /// - Parameter window: the maximum number of messages in flight. With few streams, the ring buffers are larger.
+    /// - Parameter window: the maximum number of messages in flight. Each stream's ring buffer has at least this many
+    ///   slots.
     init(_ plan: LoadPlan, window: Int) {
         self.plan = plan
         expected = Array(repeating: 0, count: plan.subscribers * plan.streamsPerTopic)
@@ -48,7 +49,8 @@ struct DeliveryLedger {
         open = Array(repeating: (0, 0), count: plan.streams.count << ringBits)
     }
 
-    /// The number of a stream's next message; nil while its slot is occupied by a message in flight.
+    /// Returns the number of a stream's next message. Returns nil if an earlier message that is still in flight
+    /// occupies the same ring buffer slot.
     func next(_ stream: Int) -> UInt32? {
         let number = published[stream]
         return open[slot(stream, number)].remaining == 0 ? number : nil

@@ -99,8 +99,8 @@ private struct RunProgress {
 
     func isOver(_ now: UInt64) -> Bool { now >= last || !hasMoreMessages }
 
-    /// The timeout for socket events. With a fixed rate, it is 0 in the last millisecond before a message is due,
-    /// because a wait can overshoot by a millisecond.
+    /// The timeout for socket events, in milliseconds. With a fixed rate, it is 0 in the last 2 ms before a message is
+    /// due, because a wait can overshoot by a millisecond.
     func timeout(at now: UInt64) -> Int32 {
         guard case .rate = pacing, hasMoreMessages else { return 100 }
         return due > now + 2_000_000 ? Int32(min(100, (due - now) / 1_000_000 - 1)) : 0

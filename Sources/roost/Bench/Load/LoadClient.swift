@@ -3,8 +3,8 @@ import WebSocket
 
 /// Runs all connections of a load test on one thread with epoll and one read buffer.
 ///
-/// Processing a delivery allocates nothing: it searches for a tilde and updates one table entry. The client expects
-/// every message to be complete in one frame.
+/// Processing a delivery allocates nothing: it searches for the tilde that starts the message's ``Stamp``, and updates
+/// one table entry. The client expects every message to be complete in one frame.
 struct LoadClient: ~Copyable {
     let plan: LoadPlan
     let settings: LoadSettings
@@ -130,7 +130,7 @@ struct LoadClient: ~Copyable {
         try flush(index)
     }
 
-    /// Flushes a connection's send buffer. If the socket is full, waits for it to become writable.
+    /// Flushes a connection's send buffer. If the socket is full, asks the poller to report when it is writable again.
     mutating func flush(_ index: Int) throws(CommandFailure) {
         let descriptor = connections[index].descriptor
         guard descriptor >= 0 else { return }
@@ -173,7 +173,7 @@ struct LoadClient: ~Copyable {
         }
     }
 
-    /// Processes all complete frames, after the handshake response if that is still pending. Returns the number of
+    /// Processes the handshake response if it is still expected, and then all complete frames. Returns the number of
     /// processed bytes.
     private mutating func process(
         _ bytes: UnsafeRawBufferPointer, on index: Int, at now: UInt64

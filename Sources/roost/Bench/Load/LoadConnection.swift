@@ -54,7 +54,8 @@ struct LoadConnection {
     ///
     /// A socket that has sent a reply delays its TCP acknowledgements, to send them with the next reply (tcp(7),
     /// `TCP_QUICKACK`). On loopback, late acknowledgements are processed inside the server's `send`, which makes that
-    /// call about a third slower. This would affect only brokers whose subscribers send something first.
+    /// call about a third slower. That would skew the results against brokers whose subscribers must send something
+    /// first.
     func disableDelayedAcknowledgements() {
         var yes: Int32 = 1
         setsockopt(descriptor, Int32(IPPROTO_TCP), TCP_QUICKACK, &yes, socklen_t(MemoryLayout<Int32>.size))
@@ -80,7 +81,7 @@ struct LoadConnection {
         return false
     }
 
-    /// Closes the connection, with a close frame if it is a WebSocket.
+    /// Closes the connection. Sends a close frame first if the WebSocket handshake has completed.
     mutating func end() {
         guard descriptor >= 0 else { return }
         switch phase {

@@ -9,7 +9,7 @@ enum LoadRole: Sendable {
 struct LoadOpening: Sendable {
     /// The payloads, one per frame.
     var frames: [[UInt8]] = []
-    /// The number of replies after which all requests are done.
+    /// The number of replies that the broker sends for these frames.
     var answers = 0
 }
 

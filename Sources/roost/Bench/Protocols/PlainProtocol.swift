@@ -1,4 +1,5 @@
-/// One frame per message, one path per topic. This is the protocol of nchan, and of a simple loop around `send`.
+/// A protocol with one URL path per topic and one frame per message. It is used by nchan, and by simple servers that
+/// call `send` in a loop.
 struct PlainProtocol: LoadProtocol {
     /// The path that publishers connect to; `{topic}` stands for the topic.
     let publishPath: String

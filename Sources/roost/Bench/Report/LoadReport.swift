@@ -26,7 +26,7 @@ struct LoadReport {
     /// The delivery errors of the whole benchmark.
     var faults = DeliveryLedger.Faults()
 
-    /// The measured server processes. If there are none, the following values are nil.
+    /// The measured server processes. If there are none, `idle`, `connected`, `before` and `after` are nil.
     var watched: [Int32] = []
     /// The usage before subscribers connected.
     var idle: ServerUsage?
