@@ -23,7 +23,7 @@ def pytest_configure(config):
 LONGEST = [
     "test_chaos", "test_console", "test_disk_trouble", "test_hostile", "test_hostile_minute", "test_event_streams",
     "test_chat_page", "test_balancers", "test_client_machine", "test_slow_consumers", "test_failover",
-    "test_rolling_restart", "test_containers", "test_package", "test_guides", "test_drain", "test_drain",
+    "test_rolling_restart", "test_containers", "test_package", "test_guides", "test_drain", "test_repair",
 ]  # fmt: skip
 
 

@@ -81,7 +81,7 @@ def test_a_narrower_token_does_not_inherit_retained_messages(guarded, topic):
 def test_a_waiting_retained_message_ends_with_its_permission_or_its_topic(guarded, topic):
     # A page has 32 messages. The second page must follow although the first was not sent in full.
     reader, id = blocked_reader(guarded, topic, 34)
-    guarded.call("PATCH", path(topic + "/01"), {"permission": OWNER_ONLY})
+    assert guarded.call("PUT", path(topic + "/01"), {"permission": OWNER_ONLY})[0] == 200
     guarded.call("DELETE", path(topic + "/02"))
     # After this round trip, the reader's event loop knows of both changes.
     reader.publish(topic, b"")
