@@ -6,7 +6,7 @@ readonly oldest_swift=6.3
 program=.build/release/roost
 readonly build_log=.build/roost-build.log
 # Line tables are enough for backtraces and profiles, and compile much faster than full debug information.
-readonly build_flags=(-c release -debug-info-format none -Xswiftc -gline-tables-only --disable-index-store)
+readonly build_flags=(-c release -debug-info-format none -Xswiftc -gline-tables-only)
 
 # Exits with an error unless there is a Swift compiler that is new enough.
 need_compiler() {
