@@ -9,7 +9,8 @@ enum ConsumerLimits {
     static let willBytes = 128 << 10
     /// The maximum total size of the filters and options of a stored consumer.
     static let subscriptionBytes = 128 << 10
-    /// The maximum number of topics that a stored consumer can subscribe to. Only topics with messages count.
+    /// The maximum number of topics that a stored consumer can subscribe to. Empty topics do not count towards this
+    /// limit.
     static let topics = 20_000
     static let groupsPerConsumer = 100
     static let membersPerGroup = 1_000

@@ -15,7 +15,7 @@ package struct GroupMembers {
     /// The members of a group; nil if it has none.
     subscript(key: GroupKey) -> LoadBalancer<GroupMember>? { balancers[key] }
 
-    /// The groups of a topic that have members, sorted.
+    /// The topic's non-empty groups, sorted.
     func keys(of topic: TopicName) -> [GroupKey] { keysOfTopics[topic]?.sorted() ?? [] }
 
     func group(of announcement: PresenceKey) -> GroupKey? { groups[announcement] }

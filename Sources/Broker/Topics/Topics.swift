@@ -96,7 +96,7 @@ package struct Topics {
         return list
     }
 
-    /// Unregisters a live receiver that no longer gets every message.
+    /// Removes one receiver from the topic's list of live receivers.
     ///
     /// - Returns: the list, and whether it is now empty. An empty list can be reused for another topic.
     package mutating func removeFromList(of topic: TopicIndex) -> (list: ListID, isDropped: Bool) {

@@ -4,8 +4,8 @@ import Model
 ///
 /// An attacker can make the name of their website resolve to this machine. The browser then treats the website and the
 /// node as the same origin. But the `Host` header still has the website's name, so unknown names are refused. IP
-/// addresses are always accepted, because rebinding needs a DNS name. This also lets clients reach a container through
-/// its published ports.
+/// addresses are always accepted, because rebinding needs a DNS name. So a client can also reach a node in a container
+/// by the host's IP address and a published port.
 package struct HostNames: Sendable {
     private let names: Set<String>
 

@@ -88,7 +88,7 @@ final class StreamConnection: ClientConnection {
         if unanswered == 0 { releaseOutput() }
     }
 
-    /// Writes a message: the text that all streams share, and this stream's own ending.
+    /// Writes a message in two parts: the text encoded once for all connections, then a suffix for this connection.
     func write(_ item: Sequenced, sharing text: ByteBuffer) {
         guard stage == .open else { return }
         enqueue(text)

@@ -304,7 +304,7 @@ struct ConsumerDirectory {
         retryClaim(key, &turn)
     }
 
-    /// The next deadline of a consumer that has no holder; nil if its record never has to change.
+    /// When a consumer without a connection must next be updated; nil if no update is needed.
     private func nextDeadline(of record: ConsumerRecord, at now: WallTime) -> WallTime? {
         guard record.status != .ended else { return nil }
         if record.key.isGroup { return isInUse(record.key) ? nil : now }
