@@ -285,7 +285,7 @@ struct TracingTests {
         read(watcher)
         #expect(
             lines(.delivery) == [
-                "delivery eve sent: its machine has received it; an event stream does not show whether it was read"
+                "delivery eve sent: its machine has received it; this transport does not show whether it was read"
             ])
     }
 

@@ -310,7 +310,7 @@ extension Shard {
             return tell(tracing.receipts.remove(connection), &turn) { check in
                 var event = check.event
                 if event.kind == .delivery {
-                    event.reason = "its machine has received it; an event stream does not show whether it was read"
+                    event.reason = "its machine has received it; this transport does not show whether it was read"
                 }
                 return event
             }
