@@ -296,7 +296,7 @@ struct GroupTests {
         _ = bench.lines(client)
         bench.send(.follow(tooLong, group: Command.GroupOptions(name: "g", acknowledges: true)), from: client)
         let told = bench.lines(client)
-        #expect(told.count == 1 && told[0].hasPrefix("refused NOT_SUPPORTED: the topic name has 250 bytes:"))
+        #expect(told.count == 1 && told[0].hasPrefix("refused NOT_SUPPORTED: the topic name has 250 bytes;"))
         #expect(told[0].contains("at most 249"))
         for (name, acknowledges) in [(tooLong, false), (longest, true)] {
             bench.send(.follow(name, group: Command.GroupOptions(name: "g", acknowledges: acknowledges)), from: client)

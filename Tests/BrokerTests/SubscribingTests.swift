@@ -105,7 +105,7 @@ struct SubscribingTests {
         bench.send(.follow("t", since: .start(.cursor(cursor))), from: client)
         let answer = bench.lines(client).last ?? ""
         #expect(answer.hasPrefix("refused INVALID_MESSAGE: \"since\" of topic \"t\" names offset 3"))
-        #expect(answer.contains("whose last is 1"))
+        #expect(answer.contains("whose last offset is 1"))
         #expect(bench.shard.subscriptionCount == 0)
     }
 

@@ -226,7 +226,8 @@ struct LiveTranscriptTests {
                 + #"\"jump\"; known methods are subscribe, unsubscribe, publish, new-message, create-topic, "#
                 + #"destroy-topic, "#
                 + #"list-topic, get-topic, set-topic, set-topic-permission, get-topic-permission, history, get-row, "#
-                + #"list-rows, presence, set-presence, typing, request, reply, ack, auth, batch, cluster, metrics, ping","#
+                + #"list-rows, presence, set-presence, typing, request, reply, ack, auth, batch, cluster, metrics, "#
+                + #"open-consumer, close-consumer, consume, stop-consuming, confirm, ping","#
                 + #""code":"INVALID_MESSAGE"},{"type":"pong"}]}"#)
     }
 }

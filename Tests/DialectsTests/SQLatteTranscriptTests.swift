@@ -375,7 +375,7 @@ struct SQLatteTranscriptTests {
     func bounds() {
         let bench = bench()
         for _ in 0..<100 { _ = bench.send(#"{"type":"query","data":{"sql":"SELECT 1"}}"#) }
-        #expect(refusal(of: #"{"type":"query","data":{"sql":"SELECT 1"}}"#, bench)?.contains("100 queries") == true)
+        #expect(refusal(of: #"{"type":"query","data":{"sql":"SELECT 1"}}"#, bench)?.contains("100 running") == true)
         let events = (0...100).map { "\"e\($0)\"" }.joined(separator: ",")
         #expect(refusal(of: #"{"type":"subscribe","data":{"events":[\#(events)]}}"#, bench)?.contains("100") == true)
     }
