@@ -383,9 +383,7 @@ def test_webhooks_are_sent_once_and_survive_their_sender(tmp_path, client):
             socket.expect(SUCCEEDED)
             socket.send("pusher:unsubscribe", {"channel": "presence-a"})
         expected = ["channel_occupied", "member_added ann", "member_removed ann", "channel_vacated"]
-        events = hooks.until("presence-a", "channel_vacated")
-        # Members and subscription counts are announced separately, so either arrival can be reported first.
-        assert sorted(events[:2]) + events[2:] == expected
+        assert hooks.until("presence-a", "channel_vacated") == expected
 
         hooks.status = 500
         for node, socket in zip(nodes, sockets):

@@ -40,7 +40,10 @@ struct PresenceSet: Equatable {
     /// The changes that turn this set into another one.
     func changes(to other: PresenceSet) -> [PresenceChange] {
         let gone = sorted.filter { other[$0.key] == nil }.map { PresenceChange.remove($0.key) }
-        return gone + other.sorted.filter { self[$0.key] != $0.entry }.map { .set($0.key, $0.entry) }
+        let changed = other.sorted.filter { self[$0.key] != $0.entry }.map { PresenceChange.set($0.key, $0.entry) }
+        // Subscriber counts come first, so that a topic is reported as occupied before its members join.
+        let counts = changed.filter { $0.key.scope.kind == .subscribers }
+        return gone + counts + changed.filter { $0.key.scope.kind != .subscribers }
     }
 }
 
