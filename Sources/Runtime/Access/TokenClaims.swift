@@ -14,13 +14,13 @@ struct TokenClaims {
     init(_ bytes: [UInt8]) throws(Refusal) {
         do {
             fields = try JSONView(parsing: bytes).fields([
-                "sub", "exp", "nbf", "roles", "groups", "topics", Self.renewalKey, Self.passwordKey,
+                "sub", "exp", "nbf", "roles", "groups", "topics", Self.renewalKey, Self.passwordKey, "channel",
             ])
         } catch {
             throw .authenticationFailed("the token's claims are not a JSON object without repeated keys")
         }
         // A Centrifugo subscription token grants access to only one channel, so it must not get the default role.
-        if fields[3] == nil, (try? JSONView(parsing: bytes))?["channel"] != nil {
+        if fields[3] == nil, fields[8] != nil {
             throw .authenticationFailed("a token with \"channel\" and without \"roles\" is only valid for subscribing")
         }
     }
