@@ -99,7 +99,7 @@ def test_unacknowledged_messages_of_a_disconnected_member_go_to_another(three, c
     eventually("the second member has all messages", lambda: sorted(heir.data) == list(range(10)))
     assert {frame["attempt"] for frame in heir.got} == {2}
     publisher.publish(topic, "next")
-    eventually("the new message arrives", lambda: heir.data[-1] == "next")
+    eventually("the new message arrives", lambda: heir.data[-1:] == ["next"])
     assert len(heir.got) == 11
 
 

@@ -307,7 +307,7 @@ def test_members_see_each_other_and_typing_indicators(node, topic):
             await ann.subscribe(topic, on_presence=seen.append, on_typing=typists.append)
             room = await bob.subscribe(topic, on_presence=lambda _: None)
             await room.set_presence({"name": "Bob"})
-            await until(lambda: any(member.state == {"name": "Bob"} for member in seen[-1].members))
+            await until(lambda: seen and any(member.state == {"name": "Bob"} for member in seen[-1].members))
             await room.typing()
             await until(lambda: typists and typists[-1])
             assert typists[-1][0].connection == bob.session.session_id
