@@ -196,8 +196,8 @@ def _value(answer):
 class Cluster:
     """Nodes with the same cluster key and a common temporary folder. They are killed at the end of the `with` block."""
 
-    def __init__(self, size, *flags, token=None):
-        self._folder = tempfile.TemporaryDirectory(prefix="roost-test-", dir=FOLDER)
+    def __init__(self, size, *flags, token=None, parent=FOLDER):
+        self._folder = tempfile.TemporaryDirectory(prefix="roost-test-", dir=parent)
         self.folder = Path(self._folder.name)
         self.key = self.folder / "cluster.key"
         self.key.write_text(secrets.token_hex(32))

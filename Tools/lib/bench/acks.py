@@ -6,6 +6,7 @@ import base64
 import contextlib
 import json
 import os
+import select
 import selectors
 import socket
 import statistics
@@ -46,6 +47,10 @@ class Publisher:
 
     def receive(self):
         """Reads the available responses, and queues a new message for each."""
+        self._unsent = memoryview(bytes(self._unsent) + self.message * self.read_answers())
+
+    def read_answers(self):
+        """Reads the available responses. Returns their number."""
         data = self.socket.recv(1 << 18)
         if not data:
             raise RuntimeError("a server closed a publisher's connection")
@@ -57,11 +62,12 @@ class Publisher:
         end = data.rfind(self.answer) + len(self.answer) if answers else 0
         self._tail = data[max(end, len(data) - max(len(self.answer), len(self.error)) + 1) :]
         self.count += answers
-        self._unsent = memoryview(bytes(self._unsent) + self.message * answers)
+        return answers
 
 
 def run(publishers, seconds, warm_up, pids):
-    """Returns the acknowledged messages per second, and the servers' CPU seconds for a million messages."""
+    """Returns the acknowledged messages per second, the servers' CPU seconds for a million messages, and the share of
+    a core that this program used."""
     chosen = selectors.DefaultSelector()
     for publisher in publishers:
         publisher.socket.setblocking(False)
@@ -75,7 +81,7 @@ def run(publishers, seconds, warm_up, pids):
     while True:
         now = time.monotonic()
         if start is None and now - began >= warm_up:
-            start = (now, sum(p.count for p in publishers), cpu_seconds(pids))
+            start = (now, sum(p.count for p in publishers), cpu_seconds(pids), time.process_time())
         if start and now - start[0] >= seconds:
             break
         if now - began > warm_up + seconds + 30:
@@ -90,7 +96,32 @@ def run(publishers, seconds, warm_up, pids):
     used = cpu_seconds(pids) - start[2]
     for publisher in publishers:
         publisher.socket.close()
-    return count / (now - start[0]), used * 1e6 / count
+    return count / (now - start[0]), used * 1e6 / count, (time.process_time() - start[3]) / (now - start[0])
+
+
+def run_paced(publisher, rate, seconds, pids):
+    """Publishes at a fixed rate. Returns each server's share of a core, and its bytes written to disk per message."""
+    before = [(cpu_seconds([pid]), bytes_written(pid)) for pid in pids]
+    count = max(1, int(rate * seconds))
+    began = time.monotonic()
+    for sent in range(count):
+        time.sleep(max(0, began + sent / rate - time.monotonic()))
+        publisher.socket.sendall(publisher.message)
+        if select.select([publisher.socket], [], [], 0)[0]:
+            publisher.read_answers()
+    while publisher.count < count:
+        publisher.read_answers()
+    elapsed = time.monotonic() - began
+    publisher.socket.close()
+    return [
+        ((cpu_seconds([pid]) - cpu) / elapsed, (bytes_written(pid) - written) / count)
+        for pid, (cpu, written) in zip(pids, before)
+    ]
+
+
+def bytes_written(pid):
+    """What a process has sent to the disk. A page that is synced twice counts twice."""
+    return int(Path(f"/proc/{pid}/io").read_text().split("write_bytes:")[1].split()[0])
 
 
 def cpu_seconds(pids):
@@ -232,6 +263,15 @@ class JetStream:
         return [process.pid for process in self.processes]
 
 
+def print_paced(servers, options):
+    print(f"\nOne publisher, {options.rate:,} messages/s: share of a core, and bytes written to disk per message.\n")
+    print(" " * 22 + "".join(f"{title:>22}" for title in ("publisher's node", "follower", "follower")))
+    for server in servers:
+        (publisher,) = server.publishers(1, 0, options.size)
+        nodes = run_paced(publisher, options.rate, options.seconds, server.pids())
+        print(f"  {server.name:<20}" + "".join(f"{cpu:12.1%}{written:8,.0f} B" for cpu, written in nodes))
+
+
 def main():
     parser = argparse.ArgumentParser(prog="Tools/bench acks")
     parser.add_argument("--publishers", type=int, default=8, help="number of publishing connections (default 8)")
@@ -239,16 +279,18 @@ def main():
     parser.add_argument("--size", type=int, default=128, help="message size in bytes (default 128)")
     parser.add_argument("--seconds", type=float, default=4, help="duration of each measurement in seconds (default 4)")
     parser.add_argument("--rounds", type=int, default=3, help="rounds of all servers in turn (default 3)")
+    parser.add_argument("--rate", type=int, default=1000, help="messages/s of the paced runs (default 1000)")
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
-        cluster = stack.enter_context(Cluster(3, "--log-level", "error"))
+        # All servers must use the same disk. By default, a test cluster keeps its data in memory.
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="roost-bench-"))
+        cluster = stack.enter_context(Cluster(3, "--log-level", "error", parent=folder))
         for level in Roost.levels:
             status, answer = cluster[0].call("POST", "/api/v1/topics", {"name": f"acks-{level}"})
             if status != 201:
                 raise SystemExit(f"the topic was refused: {status} {answer}")
         servers = [Roost(cluster, level) for level in Roost.levels]
         if Nats.program.exists():
-            folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="roost-bench-"))
             print("nats-server " + first_match(r"v(\d\S*)", str(Nats.program), "--version"))
             servers += [stack.enter_context(JetStream(folder, sync)) for sync in (False, True)]
         else:
@@ -257,6 +299,7 @@ def main():
             f"{options.publishers} publishers to one node of three, {options.in_flight} messages of {options.size} bytes "
             f"each in flight, {options.rounds} rounds in turn,\nmedians; the servers and the client share "
             f"{len(os.sched_getaffinity(0))} cores. CPU time is the sum of all three servers.\n"
+            f"All data is in {folder}. A client near 100 % of a core limits the result.\n"
         )
         found = {server.name: [] for server in servers}
         for _ in range(options.rounds):
@@ -264,10 +307,11 @@ def main():
                 publishers = server.publishers(options.publishers, options.in_flight, options.size)
                 found[server.name].append(run(publishers, options.seconds, 1, server.pids()))
         base = [statistics.median(column) for column in zip(*found[servers[0].name])]
-        print(f"  {'':<44} {'messages/s':>12}  {'ratio':>6}   {'CPU s/million':>15}  {'ratio':>6}")
+        print(f"  {'':<44} {'messages/s':>12}  {'ratio':>6}   {'CPU s/million':>15}  {'ratio':>6}  client")
         for name, runs in found.items():
-            rate, cpu = (statistics.median(column) for column in zip(*runs))
-            print(f"  {name:<44} {rate:12,.0f}  {rate / base[0]:6.2f}   {cpu:15.2f}  {cpu / base[1]:6.2f}")
+            rate, cpu, client = (statistics.median(column) for column in zip(*runs))
+            print(f"  {name:<44} {rate:12,.0f}  {rate / base[0]:6.2f}   {cpu:15.2f}  {cpu / base[1]:6.2f}  {client:6.0%}")
+        print_paced(servers[: len(Roost.levels)], options)
 
 
 main()
