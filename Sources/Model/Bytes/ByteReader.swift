@@ -39,11 +39,11 @@ package struct ByteReader {
         return bytes[position]
     }
 
-    package mutating func u16() throws(FormatError) -> UInt16 { UInt16(truncatingIfNeeded: try fixed(2)) }
+    package mutating func u16() throws(FormatError) -> UInt16 { try fixed() }
 
-    package mutating func u32() throws(FormatError) -> UInt32 { UInt32(truncatingIfNeeded: try fixed(4)) }
+    package mutating func u32() throws(FormatError) -> UInt32 { try fixed() }
 
-    package mutating func u64() throws(FormatError) -> UInt64 { try fixed(8) }
+    package mutating func u64() throws(FormatError) -> UInt64 { try fixed() }
 
     package mutating func varint() throws(FormatError) -> UInt64 {
         var value: UInt64 = 0
@@ -79,14 +79,18 @@ package struct ByteReader {
     }
 
     package mutating func string() throws(FormatError) -> String {
-        let run = try run()
-        // Fast path: most text is ASCII and needs no UTF-8 validation.
-        if run.allSatisfy({ $0 < 0x80 }) { return String(decoding: run, as: UTF8.self) }
-        guard let text = String(validating: run, as: UTF8.self) else { throw .invalid("UTF-8 text") }
+        let text = try read(try count(upTo: remaining)) { run -> String? in
+            // Fast path: most text is ASCII and needs no UTF-8 validation.
+            run.allSatisfy { $0 < 0x80 } ? String(decoding: run, as: UTF8.self) : String(validating: run, as: UTF8.self)
+        }
+        guard let text else { throw .invalid("UTF-8 text") }
         return text
     }
 
     package mutating func run() throws(FormatError) -> ArraySlice<UInt8> { try raw(try count(upTo: remaining)) }
+
+    /// Reads bytes with a length prefix into a new array.
+    mutating func copiedRun() throws(FormatError) -> [UInt8] { try read(try count(upTo: remaining)) { Array($0) } }
 
     package mutating func raw(_ count: Int) throws(FormatError) -> ArraySlice<UInt8> {
         guard count >= 0, count <= remaining else { throw .truncated }
@@ -99,11 +103,21 @@ package struct ByteReader {
         guard isAtEnd else { throw .invalid("trailing bytes") }
     }
 
-    private mutating func fixed(_ width: Int) throws(FormatError) -> UInt64 {
-        guard remaining >= width else { throw .truncated }
-        var value: UInt64 = 0
-        for index in position..<position + width { value = value << 8 | UInt64(bytes[index]) }
-        position += width
-        return value
+    @inline(__always)
+    private mutating func fixed<Value: FixedWidthInteger & BitwiseCopyable>() throws(FormatError) -> Value {
+        try read(MemoryLayout<Value>.size) {
+            Value(bigEndian: UnsafeRawBufferPointer($0).loadUnaligned(as: Value.self))
+        }
+    }
+
+    /// Converts the next `count` bytes in place. Unlike a slice, this needs no reference counting.
+    @inline(__always)
+    private mutating func read<Value>(
+        _ count: Int, _ convert: (UnsafeBufferPointer<UInt8>) -> Value
+    ) throws(FormatError) -> Value {
+        guard count <= remaining else { throw .truncated }
+        let start = position - bytes.startIndex
+        position += count
+        return bytes.withUnsafeBufferPointer { convert(UnsafeBufferPointer(rebasing: $0[start..<start + count])) }
     }
 }

@@ -7,7 +7,7 @@ package struct ByteWriter {
 
     package init(reservingCapacity capacity: Int = 64) {
         bytes = []
-        bytes.reserveCapacity(capacity)
+        if capacity > 0 { bytes.reserveCapacity(capacity) }
     }
 
     package mutating func u8(_ value: UInt8) { bytes.append(value) }
@@ -18,13 +18,16 @@ package struct ByteWriter {
 
     package mutating func u64(_ value: UInt64) { fixed(value) }
 
-    package mutating func varint(_ value: UInt64) {
+    package mutating func varint(_ value: UInt64) { Self.forEachByte(ofVarint: value) { bytes.append($0) } }
+
+    @inline(__always)
+    static func forEachByte(ofVarint value: UInt64, _ body: (UInt8) -> Void) {
         var rest = value
         while rest >= 0x80 {
-            bytes.append(UInt8(truncatingIfNeeded: rest) | 0x80)
+            body(UInt8(truncatingIfNeeded: rest) | 0x80)
             rest >>= 7
         }
-        bytes.append(UInt8(rest))
+        body(UInt8(rest))
     }
 
     /// The number of bytes that ``varint(_:)`` appends.
@@ -48,6 +51,27 @@ package struct ByteWriter {
 
     /// Appends bytes without a length prefix.
     package mutating func raw(_ value: some Sequence<UInt8>) { bytes.append(contentsOf: value) }
+
+    /// Appends an array without a length prefix. Other modules cannot specialize the generic version.
+    package mutating func raw(_ value: [UInt8]) { bytes.append(contentsOf: value) }
+
+    /// Appends several fields of at most `limit` bytes in all. This is much faster than appending each of them.
+    @inline(__always)
+    mutating func fields(upTo limit: Int, _ write: (inout FieldWriter) -> Void) {
+        withUnsafeTemporaryAllocation(byteCount: limit, alignment: 1) { buffer in
+            var fields = FieldWriter(buffer)
+            write(&fields)
+            bytes.append(contentsOf: fields.bytes)
+        }
+    }
+
+    /// Appends zeros, as room for fields that ``overwrite(_:)`` fills in later.
+    package mutating func zeros(_ count: Int) { bytes.append(contentsOf: repeatElement(0, count: count)) }
+
+    /// Lets `change` overwrite the bytes written so far, for example to fill in a length.
+    package mutating func overwrite(_ change: (UnsafeMutableRawBufferPointer) -> Void) {
+        bytes.withUnsafeMutableBytes(change)
+    }
 
     private mutating func fixed(_ value: some FixedWidthInteger) {
         withUnsafeBytes(of: value.bigEndian) { bytes.append(contentsOf: $0) }

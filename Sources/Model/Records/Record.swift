@@ -10,15 +10,20 @@ package final class Record: Sendable {
     /// journal up to this position before it applies this record.
     package let seen: UInt64
     package let body: Body
+    /// The message; nil for other records.
+    package let message: Message?
+    /// The memory that a message's payload and headers use, in bytes; 0 for other records. For a row deletion, includes
+    /// the row's last value.
+    package let payloadCount: Int
 
-    /// The content of a record.
+    /// The content of a record. The rare cases are indirect, so that the record of a message is small.
     package enum Body: Sendable, Equatable {
         case message(Message)
-        case topic(TopicChange)
-        case member(MemberRecord)
-        case departure(DepartureRecord)
-        case schedule(ScheduleChange)
-        case purge(PurgeRecord)
+        indirect case topic(TopicChange)
+        indirect case member(MemberRecord)
+        indirect case departure(DepartureRecord)
+        indirect case schedule(ScheduleChange)
+        indirect case purge(PurgeRecord)
     }
 
     package init(origin: Origin, slot: Slot, position: UInt64, time: HybridTime, seen: UInt64, body: Body) {
@@ -28,6 +33,8 @@ package final class Record: Sendable {
         self.time = time
         self.seen = seen
         self.body = body
+        message = if case .message(let message) = body { message } else { nil }
+        payloadCount = message?.memorySize ?? 0
     }
 
     /// A copy of the record with another body.
@@ -35,27 +42,8 @@ package final class Record: Sendable {
         Record(origin: origin, slot: slot, position: position, time: time, seen: seen, body: body)
     }
 
-    /// The message; nil for other records.
-    package var message: Message? {
-        if case .message(let message) = body { message } else { nil }
-    }
-
-    /// The approximate memory use of a header in addition to its text, in bytes.
-    private static let headerOverhead = 64
-
-    /// The memory that a message's payload and headers use, in bytes; 0 for other records. For a row deletion, includes
-    /// the row's last value.
-    package var payloadCount: Int {
-        guard case .message(let message) = body else { return 0 }
-        let headers = message.headers.count * Self.headerOverhead
-        return message.size + headers + (message.formerPayload?.count ?? 0)
-    }
-
     /// Whether the record is a message of a memory topic. Such records have no position and are not written to disk.
-    package var isOfMemory: Bool {
-        guard position == 0, case .message = body else { return false }
-        return true
-    }
+    package var isOfMemory: Bool { position == 0 && message != nil }
 
     package var isDeparture: Bool {
         if case .departure = body { true } else { false }
@@ -125,6 +113,13 @@ package final class Message: Sendable, Equatable {
 
     /// The size of the payload and the headers in bytes. Size limits and retention use this number.
     package var size: Int { payload.count + (metadata?.headerBytes ?? 0) }
+
+    /// The approximate memory use of a header in addition to its text, in bytes.
+    private static let headerOverhead = 64
+
+    fileprivate var memorySize: Int {
+        size + (metadata?.headers.count ?? 0) * Self.headerOverhead + (formerPayload?.count ?? 0)
+    }
 
     /// Compares the fields that every node stores.
     package static func == (left: Message, right: Message) -> Bool {

@@ -7,14 +7,16 @@ extension Record {
     /// Encodes the record; the format is the same on disk and on the wire. The fields are: version, kind, origin,
     /// epoch, slot, position, time, seen, body.
     package func encode(into writer: inout ByteWriter) {
-        writer.u8(message?.metadata == nil ? 1 : 2)
-        writer.u8(body.kind)
-        writer.u64(origin.node.rawValue)
-        writer.u64(origin.epoch.rawValue)
-        writer.u8(slot.index)
-        writer.varint(position)
-        writer.u64(time.rawValue)
-        writer.varint(seen)
+        writer.fields(upTo: 8 * FieldWriter.numberLimit) { fields in
+            fields.u8(message?.metadata == nil ? 1 : 2)
+            fields.u8(body.kind)
+            fields.u64(origin.node.rawValue)
+            fields.u64(origin.epoch.rawValue)
+            fields.u8(slot.index)
+            fields.varint(position)
+            fields.u64(time.rawValue)
+            fields.varint(seen)
+        }
         switch body {
         case .message(let message): message.encode(into: &writer)
         case .topic(let change): change.encode(into: &writer)
@@ -66,19 +68,30 @@ extension Record.Body {
 }
 
 extension Message {
+    /// One bit for each optional field that is present.
+    private var flags: UInt8 {
+        (key == nil ? 0 : 1) | (messageID == nil ? 0 : 2) | (expiry == nil ? 0 : 4) | (row == nil ? 0 : 8)
+    }
+
     fileprivate func encode(into writer: inout ByteWriter) {
-        writer.string(topic.text)
-        writer.varint(UInt64(generation))
-        writer.varint(offset)
-        writer.string(event)
-        writer.u8((key == nil ? 0 : 1) | (messageID == nil ? 0 : 2) | (expiry == nil ? 0 : 4) | (row == nil ? 0 : 8))
-        if let key { writer.string(key) }
-        if let messageID { writer.string(messageID) }
-        if let expiry { writer.u64(UInt64(bitPattern: expiry.milliseconds)) }
+        let text = topic.text.utf8.count + event.utf8.count + (key?.utf8.count ?? 0) + (messageID?.utf8.count ?? 0)
+        writer.fields(upTo: 8 * FieldWriter.numberLimit + text) { fields in
+            fields.string(topic.text)
+            fields.varint(UInt64(generation))
+            fields.varint(offset)
+            fields.string(event)
+            fields.u8(flags)
+            if let key { fields.string(key) }
+            if let messageID { fields.string(messageID) }
+            if let expiry { fields.u64(UInt64(bitPattern: expiry.milliseconds)) }
+        }
         metadata?.encode(into: &writer)
-        writer.string(publisher)
-        writer.string(source)
-        writer.run(payload)
+        writer.fields(upTo: 3 * FieldWriter.numberLimit + publisher.utf8.count + source.utf8.count) { fields in
+            fields.string(publisher)
+            fields.string(source)
+            fields.varint(UInt64(payload.count))
+        }
+        writer.raw(payload)
         row?.encode(into: &writer)
     }
 
@@ -98,7 +111,7 @@ extension Message {
         return Message(
             topic: topic, generation: generation, offset: offset, event: event, key: key,
             publisher: try reader.string(),
-            source: try reader.string(), messageID: messageID, expiry: expiry, payload: Array(try reader.run()),
+            source: try reader.string(), messageID: messageID, expiry: expiry, payload: try reader.copiedRun(),
             row: flags & 8 == 0 ? nil : try RowVersion.decode(from: &reader), metadata: metadata)
     }
 }

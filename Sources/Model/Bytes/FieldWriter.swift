@@ -1,0 +1,36 @@
+/// Encodes fields as ``ByteWriter`` does, but into a buffer of fixed size. See ``ByteWriter/fields(upTo:_:)``.
+struct FieldWriter {
+    private let buffer: UnsafeMutableRawBufferPointer
+    private var count = 0
+
+    /// The maximum size of a number or a length prefix, in bytes.
+    static let numberLimit = 10
+
+    init(_ buffer: UnsafeMutableRawBufferPointer) {
+        self.buffer = buffer
+    }
+
+    /// The bytes written so far.
+    var bytes: UnsafeRawBufferPointer { UnsafeRawBufferPointer(start: buffer.baseAddress, count: count) }
+
+    mutating func u8(_ value: UInt8) { advance(by: 1).storeBytes(of: value, as: UInt8.self) }
+
+    mutating func u64(_ value: UInt64) { advance(by: 8).storeBytes(of: value.bigEndian, as: UInt64.self) }
+
+    mutating func varint(_ value: UInt64) { ByteWriter.forEachByte(ofVarint: value) { u8($0) } }
+
+    mutating func string(_ value: String) {
+        var value = value
+        value.withUTF8 { text in
+            varint(UInt64(text.count))
+            if let start = text.baseAddress { advance(by: text.count).copyMemory(from: start, byteCount: text.count) }
+        }
+    }
+
+    /// Reserves the next `size` bytes and returns their address.
+    private mutating func advance(by size: Int) -> UnsafeMutableRawPointer {
+        precondition(size <= buffer.count - count, "the buffer has room for all fields")
+        defer { count += size }
+        return buffer.baseAddress! + count
+    }
+}
