@@ -69,8 +69,7 @@ extension Log {
     }
 
     private func hasNewRecords(_ segment: Segment, for origin: Origin, after expected: [UInt64]) -> Bool {
-        guard let positions = segment.positions[origin] else { return false }
-        return zip(positions, expected).contains { $0 > $1 }
+        zip(segment.positions.positions(of: origin), expected).contains { $0 > $1 }
     }
 
     /// Scans one segment. Returns false if a limit was reached.

@@ -15,10 +15,10 @@ package struct Segment: Sendable {
     var systemBytes = 0
     var lastSequence: UInt64 = 0
     private(set) var recordCount = 0
-    /// The highest position of each journal in this segment, by origin, indexed by slot.
-    private(set) var positions: [Origin: [UInt64]] = [:]
-    /// The lowest position of each journal in this segment, by origin, indexed by slot; 0 for none.
-    private(set) var firstPositions: [Origin: [UInt64]] = [:]
+    /// The highest position of each journal in this segment.
+    private(set) var positions = VersionVector()
+    /// The lowest position of each journal in this segment; 0 for none.
+    private(set) var firstPositions = VersionVector()
     /// A sparse index: the first sequence and the file position of one batch per 64 KiB.
     private(set) var marks: [(sequence: UInt64, position: Int)] = []
     /// Damaged byte ranges of the file, ascending.
@@ -46,20 +46,10 @@ package struct Segment: Sendable {
     mutating func add(_ record: Record, sequence: UInt64) {
         lastSequence = max(lastSequence, sequence)
         recordCount += 1
-        let index = Int(record.slot.index)
-        // System records that were received in a snapshot have no position.
-        if record.position > 0 {
-            let isFirst = Self.set(&positions[record.origin, default: Self.none][index], to: record.position) == 0
-            if isFirst { firstPositions[record.origin, default: Self.none][index] = record.position }
+        if positions[record.origin, record.slot] == 0 {
+            firstPositions.advance(record.origin, record.slot, to: record.position)
         }
-    }
-
-    private static let none = [UInt64](repeating: 0, count: Slot.count)
-
-    /// Sets a position and returns the previous one.
-    private static func set(_ last: inout UInt64, to position: UInt64) -> UInt64 {
-        defer { last = position }
-        return last
+        positions.advance(record.origin, record.slot, to: record.position)
     }
 
     /// Where to start reading the file to find the records from this local sequence onward.
@@ -84,13 +74,8 @@ extension Segment {
         writer.varint(lastSequence)
         writer.varint(UInt64(recordCount))
         writer.u8(isRewritten ? 1 : 0)
-        for journals in [positions, firstPositions] {
-            writer.varint(UInt64(journals.count))
-            for (origin, positions) in journals {
-                writer.origin(origin)
-                for position in positions { writer.varint(position) }
-            }
-        }
+        positions.encode(into: &writer)
+        firstPositions.encode(into: &writer)
         writer.varint(UInt64(marks.count))
         for mark in marks {
             writer.varint(mark.sequence)
@@ -106,18 +91,8 @@ extension Segment {
         lastSequence = try reader.ordinal()
         recordCount = try reader.count(upTo: size)
         isRewritten = try reader.u8() != 0
-        func journals() throws(FormatError) -> [Origin: [UInt64]] {
-            var journals: [Origin: [UInt64]] = [:]
-            for _ in 0..<(try reader.count(upTo: reader.remaining)) {
-                let origin = try reader.origin()
-                var positions: [UInt64] = []
-                for _ in 0..<Slot.count { positions.append(try reader.varint()) }
-                journals[origin] = positions
-            }
-            return journals
-        }
-        positions = try journals()
-        firstPositions = try journals()
+        positions = try VersionVector.decode(from: &reader)
+        firstPositions = try VersionVector.decode(from: &reader)
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             let sequence = try reader.ordinal()
             marks.append((sequence, try reader.count(upTo: size)))

@@ -1,47 +1,68 @@
 /// The last position that a node has in every journal. A journal is the sequence of records of one origin in one slot.
 package struct VersionVector: Equatable, Sendable {
-    private var journals: [Origin: [UInt64]]
+    /// Every origin, sorted. Each record needs several lookups, and a binary search is much faster than hashing.
+    package private(set) var origins: [Origin] = []
+    /// The positions of each origin in ``origins``, indexed by slot.
+    private var positions: [[UInt64]] = []
 
-    package init() {
-        journals = [:]
+    package init() {}
+
+    package subscript(origin: Origin, slot: Slot) -> UInt64 {
+        let (index, isKnown) = search(origin)
+        return isKnown ? positions[index][Int(slot.index)] : 0
     }
-
-    package subscript(origin: Origin, slot: Slot) -> UInt64 { journals[origin]?[Int(slot.index)] ?? 0 }
 
     /// Raises the position of a journal. Does nothing if it is already higher.
     package mutating func advance(_ origin: Origin, _ slot: Slot, to position: UInt64) {
         guard position > 0 else { return }
-        Self.raise(&journals[origin, default: Self.unknown][Int(slot.index)], to: position)
+        let (index, isKnown) = search(origin)
+        if !isKnown {
+            origins.insert(origin, at: index)
+            positions.insert([UInt64](repeating: 0, count: Slot.count), at: index)
+        }
+        if positions[index][Int(slot.index)] < position { positions[index][Int(slot.index)] = position }
     }
 
-    private static let unknown = [UInt64](repeating: 0, count: Slot.count)
-
-    private static func raise(_ held: inout UInt64, to position: UInt64) {
-        if held < position { held = position }
+    /// Raises the positions of an origin's journals. `positions` is indexed by slot.
+    private mutating func advance(_ origin: Origin, to positions: [UInt64]) {
+        for (index, position) in positions.enumerated() { advance(origin, Slot(index: UInt8(index))!, to: position) }
     }
+
+    /// The index of an origin, or the index at which to insert it.
+    private func search(_ origin: Origin) -> (index: Int, isKnown: Bool) {
+        var (low, high) = (0, origins.count)
+        while low < high {
+            let middle = (low + high) / 2
+            if origins[middle] == origin { return (middle, true) }
+            if origins[middle] < origin { low = middle + 1 } else { high = middle }
+        }
+        return (low, false)
+    }
+
+    private var journals: Zip2Sequence<[Origin], [[UInt64]]> { zip(origins, positions) }
 
     package mutating func merge(_ other: VersionVector) {
-        for (origin, positions) in other.journals {
-            for (index, position) in positions.enumerated() where position > 0 {
-                advance(origin, Slot(index: UInt8(index))!, to: position)
-            }
-        }
+        for (origin, positions) in other.journals { advance(origin, to: positions) }
     }
 
     /// Removes all journals of an origin.
-    package mutating func remove(_ origin: Origin) { journals[origin] = nil }
-
-    /// Every origin, sorted.
-    package var origins: [Origin] { journals.keys.sorted() }
+    package mutating func remove(_ origin: Origin) {
+        guard case (let index, true) = search(origin) else { return }
+        origins.remove(at: index)
+        positions.remove(at: index)
+    }
 
     /// The positions of an origin's journals, indexed by slot; empty for an unknown origin.
-    package func positions(of origin: Origin) -> [UInt64] { journals[origin] ?? [] }
+    package func positions(of origin: Origin) -> [UInt64] {
+        let (index, isKnown) = search(origin)
+        return isKnown ? positions[index] : []
+    }
 
     /// Every journal that has records, sorted by origin and slot.
     package var entries: [(origin: Origin, slot: Slot, position: UInt64)] {
         var entries: [(origin: Origin, slot: Slot, position: UInt64)] = []
-        for origin in origins {
-            for (index, position) in journals[origin]!.enumerated() where position > 0 {
+        for (origin, positions) in journals {
+            for (index, position) in positions.enumerated() where position > 0 {
                 entries.append((origin, Slot(index: UInt8(index))!, position))
             }
         }
@@ -63,29 +84,29 @@ package struct VersionVector: Equatable, Sendable {
     }
 
     package func encode(into writer: inout ByteWriter) {
-        writer.varint(UInt64(journals.count))
-        for origin in origins {
+        writer.varint(UInt64(origins.count))
+        for (origin, positions) in journals {
             writer.u64(origin.node.rawValue)
             writer.u64(origin.epoch.rawValue)
-            for position in journals[origin]! { writer.varint(position) }
+            for position in positions { writer.varint(position) }
         }
     }
 
     /// Splits the vector into parts of about `limit` encoded bytes. No origin is in two parts. An empty vector gives
     /// one empty part. The newest epochs of `node` come first.
     package func parts(of limit: Int, startingWith node: NodeID) -> [VersionVector] {
-        guard journals.count > limit / Self.maximumOriginBytes else { return [self] }
+        guard origins.count > limit / Self.maximumOriginBytes else { return [self] }
         let first = origins.filter { $0.node == node }.reversed() + origins.filter { $0.node != node }
         var parts = [VersionVector()]
         var bytes = 0
         for origin in first {
-            let positions = journals[origin]!
+            let positions = positions(of: origin)
             let size = positions.reduce(16) { $0 + ByteWriter.size(ofVarint: $1) }
             if bytes > 0, bytes + size > limit {
                 parts.append(VersionVector())
                 bytes = 0
             }
-            parts[parts.count - 1].journals[origin] = positions
+            parts[parts.count - 1].advance(origin, to: positions)
             bytes += size
         }
         return parts
@@ -98,11 +119,17 @@ package struct VersionVector: Equatable, Sendable {
     package static let maximumOrigins = 65_536
 
     package static func decode(from reader: inout ByteReader) throws(FormatError) -> VersionVector {
-        var vector = VersionVector()
+        var journals: [(origin: Origin, positions: [UInt64])] = []
         for _ in 0..<(try reader.count(upTo: maximumOrigins)) {
             let origin = try reader.origin()
-            for index in 0..<Slot.count { vector.advance(origin, Slot(index: UInt8(index))!, to: try reader.ordinal()) }
+            var positions: [UInt64] = []
+            for _ in 0..<Slot.count { positions.append(try reader.ordinal()) }
+            journals.append((origin, positions))
         }
+        // Inserting unsorted origins would take quadratic time.
+        journals.sort { $0.origin < $1.origin }
+        var vector = VersionVector()
+        for (origin, positions) in journals { vector.advance(origin, to: positions) }
         return vector
     }
 }

@@ -15,8 +15,8 @@ package struct Epochs: Sendable {
 
     /// Updates the origin's last record time and its node's newest epoch. Call it for every record.
     package mutating func observe(_ origin: Origin, at time: HybridTime) {
-        if let last = lastTimes[origin] {
-            if last < time { lastTimes[origin] = time }
+        if let index = lastTimes.index(forKey: origin) {
+            if lastTimes.values[index] < time { lastTimes.values[index] = time }
             return
         }
         lastTimes[origin] = time

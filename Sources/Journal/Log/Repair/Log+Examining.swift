@@ -127,20 +127,15 @@ extension Log {
     }
 
     private func highestPositions(before number: UInt32) -> [Origin: [UInt64]] {
-        var highest: [Origin: [UInt64]] = [:]
-        for earlier in segments.order where earlier < number {
-            for (origin, positions) in segments[earlier].positions {
-                highest[origin] = highest[origin].map { zip($0, positions).map { max($0, $1) } } ?? positions
-            }
-        }
-        return highest
+        var highest = VersionVector()
+        for earlier in segments.order where earlier < number { highest.merge(segments[earlier].positions) }
+        return Dictionary(uniqueKeysWithValues: highest.origins.map { ($0, highest.positions(of: $0)) })
     }
 
     private func lowestPosition(of origin: Origin, _ slot: Slot, after number: UInt32) -> UInt64? {
         for later in segments.order where later > number {
-            if let position = segments[later].firstPositions[origin]?[Int(slot.index)], position > 0 {
-                return position
-            }
+            let position = segments[later].firstPositions[origin, slot]
+            if position > 0 { return position }
         }
         return nil
     }
