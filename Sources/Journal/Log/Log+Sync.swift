@@ -30,7 +30,8 @@ extension Log {
 
     /// A ticket that covers everything appended so far.
     func syncTicket() -> SyncTicket {
-        let unsynced = segments.all.filter { LogLocation(segment: $0.firstSequence, length: $0.size) > durable }
+        let synced = segments.all.lastIndex { LogLocation(segment: $0.firstSequence, length: $0.size) <= durable }
+        let unsynced = segments.all.dropFirst(synced.map { $0 + 1 } ?? 0)
         return SyncTicket(
             files: unsynced.map(\.name), directory: syncProgress.isDirectoryDirty, location: segments.end,
             through: appendedThrough)

@@ -1,4 +1,3 @@
-import DequeModule
 import Journal
 import Model
 
@@ -9,7 +8,7 @@ struct LogLoop: ~Copyable {
     let clocks: @Sendable () -> Now
     let notify: @Sendable (LogThread.Notice) -> Void
     /// Sequenced records that are not written yet.
-    private var pending = Deque<Sequenced>()
+    private var pending: [Sequenced] = []
     private var reads: ReadQueue
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
     var scrubAt: MonotonicTime
@@ -54,9 +53,9 @@ struct LogLoop: ~Copyable {
         scrubAt = settings.scrubRate > 0 ? now + settings.scrubDelay : .distantFuture
     }
 
-    static func cost(of batch: some Sequence<Sequenced>) -> Int {
-        batch.reduce(0) { $0 + 128 + $1.record.payloadCount }
-    }
+    static func cost(of batch: [Sequenced]) -> Int { batch.reduce(0) { $0 + cost(of: $1.record) } }
+
+    private static func cost(of record: Record) -> Int { 128 + record.payloadCount }
 
     mutating func run(
         _ mailbox: DiskMailbox<LogCommand>, _ syncs: DiskMailbox<SyncTicket?>,
@@ -157,7 +156,7 @@ struct LogLoop: ~Copyable {
     private mutating func execute(_ command: LogCommand, _ written: (Int) -> Void) {
         switch command {
         case .append(let batch):
-            pending.append(contentsOf: batch)
+            if pending.isEmpty { pending = batch } else { pending += batch }
             if isStalled, batch.contains(where: \.record.makesRoom) { retryAt = .zero }
         case .skip(let run): log.skip(run)
         case .read(let read, let reply): reads.add(.topic(read, reply))
@@ -204,30 +203,34 @@ struct LogLoop: ~Copyable {
     /// Writes the pending records in order, in batches of bounded size.
     private mutating func write(_ written: (Int) -> Void) {
         guard !isStalled || isClosing || clocks().monotonic >= retryAt else { return }
-        while let first = pending.first {
-            var end = pending.startIndex + 1
-            var cost = Self.cost(of: CollectionOfOne(first))
-            while end < pending.endIndex, cost < Self.batchLimit {
-                cost += Self.cost(of: CollectionOfOne(pending[end]))
+        var start = 0
+        while start < pending.count {
+            var (end, cost) = (start, 0)
+            while end < pending.count, cost < Self.batchLimit {
+                cost += Self.cost(of: pending[end].record)
                 end += 1
             }
-            let batch = Array(pending[..<end])
+            // Usually one batch has all pending records, so they need no copy.
+            let batch = end - start == pending.count ? pending : Array(pending[start..<end])
             do {
-                if !hasFailed { try append(batch) }
+                if !hasFailed { try append(batch, at: start) }
             } catch {
+                pending.removeFirst(start)
                 if let failure = log.failure { fail(failure) } else { stall(error) }
                 return
             }
             scheduleSync(of: batch)
-            pending.removeFirst(batch.count)
+            start = end
             written(cost)
         }
         pending = []
     }
 
     /// Appends a batch. If the disk is full, uses the disk reserve, but only if a pending record will free space.
-    private mutating func append(_ batch: [Sequenced]) throws(StorageError) {
-        guard isStalled, pending.contains(where: \.record.makesRoom) else { return try log.append(batch) }
+    ///
+    /// - Parameter start: the index of the batch's first record in `pending`.
+    private mutating func append(_ batch: [Sequenced], at start: Int) throws(StorageError) {
+        guard isStalled, pending[start...].contains(where: \.record.makesRoom) else { return try log.append(batch) }
         try log.appendWithReserve(batch)
         compactAt = .zero
     }

@@ -11,48 +11,51 @@ struct BatchWriter {
     }
 
     private(set) var frames: [Frame] = []
-    private var bytes: [UInt8]
+    private var writer: ByteWriter
 
     init(reservingCapacity capacity: Int = 4_096) {
-        bytes = []
-        bytes.reserveCapacity(capacity)
-        bytes.append(contentsOf: repeatElement(0, count: SegmentFormat.batchHeaderSize))
+        writer = ByteWriter(reservingCapacity: capacity)
+        writer.zeros(SegmentFormat.batchHeaderSize)
     }
 
     var isEmpty: Bool { frames.isEmpty }
-    var length: Int { bytes.count }
+    var length: Int { writer.bytes.count }
 
     mutating func append(_ record: Record, sequence: UInt64) {
-        var writer = ByteWriter(reservingCapacity: 160 + record.payloadCount)
-        record.encode(into: &writer)
-        append(encoded: writer.bytes[...], sequence: sequence)
+        appendFrame(sequence: sequence) { record.encode(into: &$0) }
     }
 
     mutating func append(encoded: ArraySlice<UInt8>, sequence: UInt64) {
-        let start = bytes.count
-        bytes.append(integer: UInt32(encoded.count + SegmentFormat.sequenceSize))
-        bytes.append(integer: UInt32(0))
-        bytes.append(integer: sequence)
-        bytes.append(contentsOf: encoded)
-        let checksum = bytes.withUnsafeBytes { all in
-            let length = CRC32C.checksum(UnsafeRawBufferPointer(rebasing: all[start..<start + 4]))
-            return CRC32C.checksum(UnsafeRawBufferPointer(rebasing: all[(start + 8)...]), after: length)
+        appendFrame(sequence: sequence) { $0.raw(encoded) }
+    }
+
+    /// Encodes a record in place, and then fills in the fields before it.
+    private mutating func appendFrame(sequence: UInt64, record encode: (inout ByteWriter) -> Void) {
+        let start = length
+        writer.zeros(SegmentFormat.frameHeaderSize + SegmentFormat.sequenceSize)
+        encode(&writer)
+        writer.overwrite { all in
+            let payload = start + SegmentFormat.frameHeaderSize
+            all.storeBytes(of: UInt32(all.count - payload).bigEndian, toByteOffset: start, as: UInt32.self)
+            all.storeBytes(of: sequence.bigEndian, toByteOffset: payload, as: UInt64.self)
+            var checksum = CRC32C.checksum(UnsafeRawBufferPointer(rebasing: all[start..<start + 4]))
+            checksum = CRC32C.checksum(UnsafeRawBufferPointer(rebasing: all[payload...]), after: checksum)
+            all.storeBytes(of: checksum.bigEndian, toByteOffset: start + 4, as: UInt32.self)
         }
-        bytes.withUnsafeMutableBytes { $0.storeBytes(of: checksum.bigEndian, toByteOffset: start + 4, as: UInt32.self) }
-        frames.append(Frame(sequence: sequence, position: start, size: bytes.count - start))
+        frames.append(Frame(sequence: sequence, position: start, size: length - start))
     }
 
     /// Completes the header and returns the encoded batch.
     consuming func encoded(durable: LogLocation) -> [UInt8] {
         var header: [UInt8] = []
         header.append(integer: SegmentFormat.batchMagic)
-        header.append(integer: UInt32(bytes.count - SegmentFormat.batchHeaderSize))
+        header.append(integer: UInt32(length - SegmentFormat.batchHeaderSize))
         header.append(integer: UInt32(frames.count))
         header.append(integer: frames.first?.sequence ?? 0)
         header.append(integer: durable.segment)
         header.append(integer: UInt32(durable.length))
         header.append(integer: CRC32C.checksum(header))
-        for (index, byte) in header.enumerated() { bytes[index] = byte }
-        return bytes
+        writer.overwrite { $0.copyBytes(from: header) }
+        return writer.bytes
     }
 }
