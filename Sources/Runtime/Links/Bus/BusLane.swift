@@ -2,7 +2,7 @@ import DequeModule
 import Model
 
 /// The sending side of the connection to one peer: a nanomsg `NN_PUSH` socket, the encryption, and the queue. Used by
-/// the send thread only.
+/// ``BusSender`` only.
 final class BusLane {
     let node: NodeID
     /// The peer's address.

@@ -2,7 +2,7 @@ import Glibc
 import Model
 import Synchronization
 
-/// The send thread of a bus. It executes commands, and encrypts and sends frames for all lanes.
+/// The sending side of a bus. It executes commands, and encrypts and sends frames for all lanes.
 final class BusSender {
     /// Maximum number of frames that one lane sends before the next lane gets its turn.
     private static let turn = 64
@@ -17,7 +17,7 @@ final class BusSender {
     private var freshCounter: UInt64 = 1
     private var counters = LinkCounters()
     private var events: [BusEvent] = []
-    private var released: [NodeID: Int] = [:]
+    private var released: [(node: NodeID, bytes: Int)] = []
     private var closingTime: MonotonicTime?
     private var nextExtraHello = MonotonicTime.zero
 
@@ -26,26 +26,50 @@ final class BusSender {
         hellos = HelloSealer(identity: bus.identity, channel: .bus, keys: bus.keys, random: bus.random)
     }
 
-    /// Sends until the bus is closed and all queues are empty, or until `drainTimeout` has passed.
-    func run() {
-        while true {
-            bus.wakeup.clear()
-            let commands = bus.state.withLock { state in
-                defer { state.commands = [] }
-                return state.commands
-            }
-            let now = LinkClock.now()
-            for command in commands { execute(command, at: now) }
-            sendDueHellos(at: now)
-            for lane in lanes.values {
-                release(lane.send(Self.turn, hellos: hellos, counters: &counters), of: lane.node)
-            }
-            report()
-            if let closingTime, now >= closingTime || !lanes.values.contains(where: \.hasFrames) { break }
-            if !lanes.values.contains(where: { $0.hasWork && !$0.isBlocked }) { wait(from: now) }
-        }
+    /// What the send thread waits for, besides new commands.
+    struct Pause {
+        /// The descriptors of the blocked lanes.
+        let descriptors: [Int32]
+        let end: MonotonicTime
+    }
+
+    /// Executes the queued commands, and gives each lane a turn. Returns nil once the bus is closed.
+    ///
+    /// - Parameter ready: the descriptors that became readable during the last pause.
+    func advance(unblocking ready: [Int32]) -> Pause? {
+        for lane in lanes.values where ready.contains(lane.pollDescriptor) { lane.unblock() }
+        let now = LinkClock.now()
+        for command in bus.state.withLock({ exchange(&$0.commands, with: []) }) { execute(command, at: now) }
+        sendDueHellos(at: now)
+        sendOnAllLanes()
+        guard let closingTime, now >= closingTime || !hasFrames else { return pause(from: now) }
         drainSockets()
         for lane in lanes.values { lane.close() }
+        return nil
+    }
+
+    /// Sends the queued frames, unless other commands are queued too. Those may block, or close a descriptor that the
+    /// send thread is polling.
+    ///
+    /// - Returns: false if work is left for the send thread.
+    func sendQueuedFrames() -> Bool {
+        let commands = bus.state.withLock { $0.commands.allSatisfy(\.isFrame) ? exchange(&$0.commands, with: []) : [] }
+        guard !commands.isEmpty else { return false }
+        let now = LinkClock.now()
+        for command in commands { execute(command, at: now) }
+        sendOnAllLanes()
+        return !hasFrames && events.isEmpty
+    }
+
+    /// Removes and returns the events for the owner of the bus.
+    func takeEvents() -> [BusEvent] { exchange(&events, with: []) }
+
+    private var hasFrames: Bool { lanes.values.contains(where: \.hasFrames) }
+
+    private func sendOnAllLanes() {
+        for lane in lanes.values where lane.hasWork {
+            release(lane.send(Self.turn, hellos: hellos, counters: &counters), of: lane.node)
+        }
         report()
     }
 
@@ -56,7 +80,7 @@ final class BusSender {
             guard let lane = lanes.removeValue(forKey: node) else { return }
             reserveCounters(lane)
             lane.close()
-            released[node] = nil
+            released.removeAll { $0.node == node }
             events.append(.closed(node))
         case .reconnect(let node):
             if let lane = lanes[node] { open(lane, lane.hostPort) }
@@ -120,31 +144,27 @@ final class BusSender {
     }
 
     private func release(_ bytes: Int, of node: NodeID) {
-        if bytes > 0 { released[node, default: 0] += bytes }
+        if bytes > 0 { released.append((node, bytes)) }
     }
 
     private func report() {
         let counted = counters
-        let released = released
+        let released = exchange(&released, with: [])
         let limit = bus.settings.queueLimit
         let writable = bus.state.withLock { state in
             state.counters.add(counted)
-            return released.compactMap { state.release($1, of: $0, queueLimit: limit) ? $0 : nil }
+            return released.filter { state.release($0.bytes, of: $0.node, queueLimit: limit) }
         }
         counters = LinkCounters()
-        self.released.removeAll(keepingCapacity: true)
-        let batch = events + writable.map { .writable($0) }
-        events.removeAll()
-        if !batch.isEmpty { bus.receiver(batch) }
+        for (node, _) in writable { events.append(.writable(node)) }
     }
 
-    private func wait(from now: MonotonicTime) {
-        let blocked = lanes.values.filter { $0.hasWork && $0.isBlocked && $0.pollDescriptor >= 0 }
-        var descriptors = [pollfd(fd: bus.wakeup.descriptor, events: Int16(POLLIN), revents: 0)]
-        for lane in blocked { descriptors.append(pollfd(fd: lane.pollDescriptor, events: Int16(POLLIN), revents: 0)) }
+    private func pause(from now: MonotonicTime) -> Pause {
+        let busy = lanes.values.filter(\.hasWork)
         let deadline = min(lanes.values.map(\.helloTime).min() ?? .distantFuture, closingTime ?? .distantFuture)
-        poll(&descriptors, nfds_t(descriptors.count), LinkClock.milliseconds(until: deadline, from: now))
-        for (lane, polled) in zip(blocked, descriptors.dropFirst()) where polled.revents != 0 { lane.unblock() }
+        return Pause(
+            descriptors: busy.filter { $0.isBlocked && $0.pollDescriptor >= 0 }.map(\.pollDescriptor),
+            end: busy.allSatisfy(\.isBlocked) ? deadline : now)
     }
 
     /// Waits until nanomsg has passed all data to the kernel, because closing a socket drops unwritten data. A socket

@@ -20,6 +20,10 @@ struct BusState {
         case sendHellos
         /// Send the queued frames, then stop.
         case close
+
+        var isFrame: Bool {
+            if case .frame = self { true } else { false }
+        }
     }
 
     /// The size of the frames queued for one peer, here and in the send thread.

@@ -10,6 +10,10 @@ package final class NanomsgBus: Sendable {
     private let core: BusCore
     private let receiving: LinkThread
     private let sending: LinkThread
+    private let sender: SharedBusSender
+
+    /// The caller of ``send(_:)`` encrypts and sends up to this many bytes itself. The send thread does larger batches.
+    private static let directSendLimit = 64 << 10
 
     /// Starts to listen, and starts the two threads.
     ///
@@ -29,7 +33,8 @@ package final class NanomsgBus: Sendable {
         receiving = LinkThread(name: "bus-receive") {
             BusReceiver(bus: core, port: BusPort(listener: listener, settings: settings)).run()
         }
-        sending = LinkThread(name: "bus-send") { BusSender(bus: core).run() }
+        sender = SharedBusSender(bus: core)
+        sending = LinkThread(name: "bus-send") { [sender] in sender.run() }
     }
 
     /// Maximum size of a frame to send, in bytes before encryption.
@@ -65,14 +70,17 @@ package final class NanomsgBus: Sendable {
         core.command { $0.commands.append(.reconnect(node)) }
     }
 
-    /// Queues frames. The frames for each peer are sent in order.
+    /// Sends or queues frames, without blocking. The frames for each peer are sent in order.
     ///
     /// Frames are dropped and counted if they are too large, if there is no session, or if the queue is full. In the
     /// last case, ``BusEvent/writable(_:)`` follows when there is room again.
     package func send(_ frames: [(NodeID, [UInt8])]) {
-        core.command {
+        let isFirst = core.enqueue {
             $0.enqueue(frames, queueLimit: core.settings.queueLimit, frameLimit: core.frameLimit)
         }
+        guard isFirst else { return }
+        let bytes = frames.reduce(0) { $0 + $1.1.count }
+        if bytes <= Self.directSendLimit { sender.sendQueuedFrames() } else { core.wakeup.wake() }
     }
 
     /// Sends the queued frames for at most ``BusSettings/drainTimeout``, then closes everything. Further calls do
@@ -124,12 +132,17 @@ final class BusCore: Sendable {
     /// Changes the shared state and wakes the send thread if there are new commands. Does nothing if the bus is
     /// closing.
     func command(_ change: (inout BusState) -> Void) {
-        let wakes = state.withLock { state in
+        if enqueue(change) { wakeup.wake() }
+    }
+
+    /// Like ``command(_:)``, but does not wake the send thread. Returns true if the new commands are the first in the
+    /// queue. The caller must then have them executed.
+    func enqueue(_ change: (inout BusState) -> Void) -> Bool {
+        state.withLock { state in
             guard !state.isClosing else { return false }
             let wasIdle = state.commands.isEmpty
             change(&state)
             return wasIdle && !state.commands.isEmpty
         }
-        if wakes { wakeup.wake() }
     }
 }

@@ -7,7 +7,7 @@ package enum SealingSize {
     package static let tag = 16
 }
 
-/// Encrypts with one key, and reuses its cipher context. Use it on one thread only.
+/// Encrypts with one key, and reuses its cipher context. Use it on one thread at a time.
 package final class SealingContext {
     private let context: OpaquePointer
 

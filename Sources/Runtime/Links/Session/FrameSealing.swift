@@ -1,6 +1,6 @@
 import Model
 
-/// Encrypts the data of one session. Use it on one thread only.
+/// Encrypts the data of one session. Use it on one thread at a time.
 package final class FrameSealer {
     private let context: SealingContext
     private let header: [UInt8]

@@ -1,0 +1,36 @@
+import Glibc
+import Model
+import Synchronization
+
+/// Runs the ``BusSender`` on the send thread, and lets other threads use it while that thread sleeps.
+///
+/// Waking the send thread costs more than encrypting and sending a small frame.
+final class SharedBusSender: Sendable {
+    private let bus: BusCore
+    private let sender: Mutex<BusSender>
+
+    init(bus: BusCore) {
+        self.bus = bus
+        sender = Mutex(BusSender(bus: bus))
+    }
+
+    /// The send thread. Sends until the bus is closed and all queues are empty, or until `drainTimeout` has passed.
+    func run() {
+        var ready: [Int32] = []
+        while true {
+            bus.wakeup.clear()
+            let (pause, events) = sender.withLock { [ready] in ($0.advance(unblocking: ready), $0.takeEvents()) }
+            if !events.isEmpty { bus.receiver(events) }
+            guard let pause else { return }
+            var polled = ([bus.wakeup.descriptor] + pause.descriptors)
+                .map { pollfd(fd: $0, events: Int16(POLLIN), revents: 0) }
+            poll(&polled, nfds_t(polled.count), LinkClock.milliseconds(until: pause.end, from: LinkClock.now()))
+            ready = polled.dropFirst().filter { $0.revents != 0 }.map(\.fd)
+        }
+    }
+
+    /// Sends the queued frames on the calling thread, without blocking. Wakes the send thread if any work is left.
+    func sendQueuedFrames() {
+        if sender.withLockIfAvailable({ $0.sendQueuedFrames() }) != true { bus.wakeup.wake() }
+    }
+}
