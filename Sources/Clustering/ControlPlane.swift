@@ -9,6 +9,8 @@ package struct ControlPlane {
     package private(set) var membership: Membership
     package private(set) var replication: Replication
     private var membershipEffects: [MembershipEffect] = []
+    /// The cached `membership.nextDeadline`; nil if membership may have changed. It is needed after every frame.
+    private var membershipDeadline: MonotonicTime?
     /// The local sequence number of the newest record that removes a member; nil once that record is synced.
     private var unsyncedDeparture: UInt64?
     /// When to apply the member removals that have been synced; nil if none are pending. It starts at zero, so that the
@@ -73,6 +75,14 @@ package struct ControlPlane {
         case staying
         /// Time has passed.
         case tick
+
+        /// Whether the input occurs for every batch of messages. Such inputs do not change membership.
+        fileprivate var isDataPath: Bool {
+            switch self {
+            case .frame, .sequenced, .synced: true
+            default: false
+            }
+        }
     }
 
     /// An action that the owner must perform. Actions are performed in order.
@@ -97,11 +107,16 @@ package struct ControlPlane {
     }
 
     /// When the next ``Input/tick`` is due.
+    package mutating func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
+        let deadline = membershipDeadline ?? membership.nextDeadline
+        membershipDeadline = deadline
+        return min(deadline, replication.nextDeadline(after: now))
+    }
+
+    /// Whether there is a lane to any peer.
     ///
     /// This is mutating only to keep the compiler from copying the control plane out of its owner.
-    package mutating func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
-        min(membership.nextDeadline, replication.nextDeadline(after: now))
-    }
+    package mutating func hasLanes() -> Bool { replication.hasLanes }
 
     /// All members including this node, sorted by id.
     package var members: [Member] { membership.members }
@@ -115,6 +130,7 @@ package struct ControlPlane {
         _ input: Input, at now: MonotonicTime, ledger: any ReplicaLedger, into effects: inout [Effect]
     ) {
         var turn = ReplicationTurn(at: now, ledger: ledger)
+        if !input.isDataPath { membershipDeadline = nil }
         switch input {
         case .join(let seeds): membership.join(seeds, at: now, into: &membershipEffects)
         case .met(let node, let boot, let hostPort):

@@ -6,13 +6,20 @@ import Synchronization
 final class ClientLoops: Sendable {
     /// Maps each loop's index to the port through which other threads call that loop.
     private let ports = Mutex<[Int: FrontPort]>([:])
+    private let ordered = Mutex<[FrontPort]>([])
 
     /// The ports of all loops, ordered by loop index.
-    var all: [FrontPort] { ports.withLock { ports in ports.sorted { $0.key < $1.key }.map(\.value) } }
+    var all: [FrontPort] { ordered.withLock { $0 } }
 
     subscript(loop: Int) -> FrontPort? { ports.withLock { $0[loop] } }
 
-    func add(_ port: FrontPort, loop: Int) { ports.withLock { $0[loop] = port } }
+    func add(_ port: FrontPort, loop: Int) {
+        ports.withLock { ports in
+            ports[loop] = port
+            let sorted = ports.sorted { $0.key < $1.key }.map(\.value)
+            ordered.withLock { $0 = sorted }
+        }
+    }
 
     /// Tells all loops that the records up to this local sequence number are synced. The loops then answer the
     /// publishers waiting for `stored`.

@@ -46,7 +46,9 @@ package final class ControlDriver: Sendable {
     private let hasEnded = Mutex(false)
 
     private struct Inbox {
-        var inputs: [ControlPlane.Input] = []
+        private var inputs: [ControlPlane.Input] = []
+        /// The records that were queued after `inputs`. They become one input, so that peers get them in one frame.
+        private var records: [Sequenced] = []
         /// Whether the loop is processing the inbox or is about to.
         var isWakeRequested = false
         /// Whether any connected peer needs this node's records.
@@ -59,14 +61,22 @@ package final class ControlDriver: Sendable {
         /// The loop is woken once `quietBytes` exceeds this: 1 MiB.
         static let quietByteLimit = 1 << 20
 
-        /// Appends records to the last queued input if that input also holds records, so that peers receive them in one
-        /// frame.
+        var isEmpty: Bool { inputs.isEmpty && records.isEmpty }
+
         mutating func append(sequenced batch: [Sequenced]) {
-            guard case .sequenced(var records)? = inputs.last else { return inputs.append(.sequenced(batch)) }
-            // Drop the other reference to the array, so that appending does not copy it.
-            inputs.removeLast()
-            records += batch
-            inputs.append(.sequenced(records))
+            if records.isEmpty { records = batch } else { records += batch }
+        }
+
+        mutating func append(_ more: [ControlPlane.Input]) {
+            if !records.isEmpty { inputs.append(.sequenced(exchange(&records, with: []))) }
+            if inputs.isEmpty { inputs = more } else { inputs += more }
+        }
+
+        /// Removes and returns all inputs.
+        mutating func drain() -> [ControlPlane.Input] {
+            append([])
+            (hasQuietSync, quietBytes) = (false, 0)
+            return exchange(&inputs, with: [])
         }
 
         /// Requests a wakeup if `isUrgent` is true and no wakeup is pending. Returns whether the caller must wake the
@@ -97,8 +107,8 @@ package final class ControlDriver: Sendable {
             self.logger = logger
         }
 
-        func handle(_ input: ControlPlane.Input, at now: MonotonicTime) {
-            plane.handle(input, at: now, ledger: ledger, into: &effects)
+        func handle(_ inputs: [ControlPlane.Input], at now: MonotonicTime) {
+            for input in inputs { plane.handle(input, at: now, ledger: ledger, into: &effects) }
         }
 
         func takeEffects() -> [ControlPlane.Effect] {
@@ -121,6 +131,8 @@ package final class ControlDriver: Sendable {
     /// Sets the host and processes the inputs that are queued already.
     package func start(_ host: any ControlPlaneHost) {
         loop.execute {
+            // This thread allocates the records that arrive from peers.
+            reserveHeap()
             self.core.value.host = host
             self.drain()
         }
@@ -136,7 +148,7 @@ package final class ControlDriver: Sendable {
     /// Enqueues inputs without waking the loop. Returns whether the caller must call ``wake()``.
     package func enqueue(_ inputs: [ControlPlane.Input]) -> Bool {
         inbox.withLock { inbox in
-            inbox.inputs.append(contentsOf: inputs)
+            inbox.append(inputs)
             return inbox.requestWake()
         }
     }
@@ -160,7 +172,7 @@ package final class ControlDriver: Sendable {
     /// with the next input or after ``wakeForPendingSync()``.
     func synced(through sequence: UInt64, isAwaited: Bool) {
         let mustWake = inbox.withLock { inbox in
-            inbox.inputs.append(.synced(through: sequence))
+            inbox.append([.synced(through: sequence)])
             let isUrgent = isAwaited || inbox.hasLanes
             if !isUrgent { inbox.hasQuietSync = true }
             return inbox.requestWake(if: isUrgent)
@@ -235,32 +247,40 @@ package final class ControlDriver: Sendable {
     }
 
     private func drain() {
-        guard core.value.host != nil else { return }
-        let inputs = inbox.withLock { inbox in
-            let inputs = inbox.inputs
-            inbox = Inbox(hasLanes: inbox.hasLanes)
-            return inputs
+        let core = core.value
+        guard core.host != nil else { return }
+        let now = core.clock().monotonic
+        // The records of a peer's frame come back through the inbox. The second pass handles them without a wakeup.
+        for isFirstPass in [true, false] {
+            let inputs = inbox.withLock { inbox in
+                inbox.isWakeRequested = isFirstPass
+                return inbox.drain()
+            }
+            core.handle(Self.merged(inputs), at: now)
         }
-        let now = core.value.clock().monotonic
-        for input in Self.merged(inputs) { core.value.handle(input, at: now) }
-        if core.value.plane.nextDeadline(after: now) <= now { core.value.handle(.tick, at: now) }
+        var deadline = core.plane.nextDeadline(after: now)
+        if deadline <= now {
+            core.handle([.tick], at: now)
+            deadline = core.plane.nextDeadline(after: now)
+        }
         perform()
-        schedule(after: now)
+        schedule(deadline, after: now)
         updateHasLanes()
     }
 
     /// Records whether any peer is connected. New records wake the loop at once only if one is.
     private func updateHasLanes() {
-        let hasLanes = core.value.plane.replication.hasLanes
+        let hasLanes = core.value.plane.hasLanes()
         let isLate = inbox.withLock { inbox in
             inbox.hasLanes = hasLanes
-            return inbox.requestWake(if: hasLanes && !inbox.inputs.isEmpty)
+            return inbox.requestWake(if: hasLanes && !inbox.isEmpty)
         }
         if isLate { wake() }
     }
 
     /// Combines consecutive changes of the same kind. A client may subscribe to thousands of topics at once.
     private static func merged(_ inputs: [ControlPlane.Input]) -> [ControlPlane.Input] {
+        guard inputs.count > 1 else { return inputs }
         var merged: [ControlPlane.Input] = []
         var interests: [InterestChange] = []
         var presences: [PresenceChange] = []
@@ -282,8 +302,7 @@ package final class ControlDriver: Sendable {
         return merged
     }
 
-    private func schedule(after now: MonotonicTime) {
-        let deadline = core.value.plane.nextDeadline(after: now)
+    private func schedule(_ deadline: MonotonicTime, after now: MonotonicTime) {
         guard deadline < core.value.timerAt || core.value.timerAt <= now else { return }
         core.value.timer?.cancel()
         core.value.timerAt = deadline
