@@ -18,7 +18,7 @@ extension Replication {
         lanes[index].heard(frame, at: turn.now)
         if frame.sequence == 0 {
             applyItems(frame.items, on: index, in: &turn)
-        } else if lanes[index].inbound.accept(frame.sequence) {
+        } else if lanes[index].inbound.accept(frame.sequence, delaying: frame.hasOnlyDiskMessages ? bytes.count : nil) {
             let (sequence, early) = applyItems(frame.items, on: index, in: &turn)
             lanes[index].inbound.awaitSync(of: sequence, early: early)
             lanes[index].synced(through: syncedRecords.through, syncedRecords.vector)
@@ -48,9 +48,12 @@ extension Replication {
             replication.counters.recordsReceived += UInt64(records.count)
             let taken: [Bool]
             (taken, sequence) = turn.ledger.admit(records, isSyncDeferred: isSyncDeferred)
-            early.merge(replication.note(records, taken, on: index, in: &turn)) { max($0, $1) }
+            for (slot, position) in replication.note(records, taken, on: index, in: &turn) {
+                early[slot] = max(early[slot] ?? 0, position)
+            }
             records.removeAll()
         }
+        if !items.isEmpty { records.reserveCapacity(items.count) }
         for item in items {
             if case .record(let record) = item {
                 records.append(record)

@@ -22,6 +22,7 @@ extension Replication {
     mutating func advance(_ index: LaneIndex, digest: UInt64, in turn: inout ReplicationTurn) {
         let isPulseDue = lanes[index].takePulse(after: settings.pulseInterval, at: turn.now)
         let isIdle = lanes[index].isIdle(for: settings.stallInterval, at: turn.now) && lanes[index].room(settings) > 0
+        lanes[index].inbound.endDelay()
         resend(index, in: &turn)
         if lanes[index].needsConnection(after: settings.cycleInterval, at: turn.now) { reconnect(index, in: &turn) }
         if lanes[index].epoch != nil { lanes[index].told.announceSubscribers(subscribers.version) }

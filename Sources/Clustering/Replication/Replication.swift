@@ -55,7 +55,7 @@ package struct Replication {
         _ peer: NodeID, boot: Boot, version: UInt8 = LaneFrame.formatVersion, in turn: inout ReplicationTurn
     ) {
         guard !departed.contains(peer) else { return }
-        let index = lanes.firstIndex { $0.peer >= peer } ?? lanes.endIndex
+        let index = lanes.indices.first { lanes[$0].peer >= peer } ?? lanes.endIndex
         let isMet = index < lanes.endIndex && lanes[index].peer == peer
         if isMet, lanes[index].boot == boot { return }
         var lane = Lane(peer: peer, boot: boot, version: version, at: turn.now)
@@ -123,8 +123,9 @@ package struct Replication {
     /// Reports records that this node has sequenced, its own or those of peers.
     package mutating func sequenced(_ batch: [Sequenced], in turn: inout ReplicationTurn) {
         syncedRecords.append(batch, at: turn.now)
+        let end = tail.end
         for entry in batch where entry.record.origin == own { tail.append(entry) }
-        flush(in: &turn)
+        if tail.end > end { flush(in: &turn) }
     }
 
     /// Reports that everything up to a local sequence number is synced.
@@ -282,7 +283,8 @@ package struct Replication {
 
     /// Counts how many nodes have synced this node's records.
     mutating func countReplicas(in turn: inout ReplicationTurn) {
-        let peers = lanes.map { (node: $0.peer, through: $0.window.ownDurable) }
+        guard replicated.through < syncedRecords.through else { return }
+        let peers = lanes.indices.map { (node: lanes[$0].peer, through: lanes[$0].window.ownDurable) }
         if let through = replicated.count(own: syncedRecords.through, peers: peers) {
             turn.effects.append(.replicated(through: through))
         }

@@ -112,7 +112,9 @@ struct Lane {
     // MARK: Sending
 
     /// Queues items that are sent before records.
-    mutating func append(_ items: [LaneItem]) { control += items }
+    mutating func append(_ items: [LaneItem]) {
+        if !items.isEmpty { control += items }
+    }
 
     /// Queues an item that is sent before records.
     mutating func append(_ item: LaneItem) { control.append(item) }
@@ -143,7 +145,7 @@ struct Lane {
             told.sent(item, in: window.nextSequence)
             taken += 1
         }
-        control.removeFirst(taken)
+        if taken > 0 { control.removeFirst(taken) }
         if control.isEmpty { peerMessages.fill(&body) }
         if push.fill(&body, from: tail, interest: &interest) { window.passedOver(through: push.through) }
     }
@@ -166,7 +168,7 @@ struct Lane {
             version: version, sequence: sequence, received: inbound.received, durable: inbound.durable, credit: credit,
             items: [])
         inbound.acknowledged()
-        return header.encode() + body
+        return header.encode(followedBy: body)
     }
 
     /// Removes and returns the unconfirmed peer messages that may be returned to their senders, oldest first.

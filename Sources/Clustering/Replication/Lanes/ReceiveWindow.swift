@@ -10,6 +10,11 @@ package struct ReceiveWindow {
     private var unsynced: [UnsyncedFrame] = []
     /// Whether an acknowledgement must be sent.
     package private(set) var owesAcknowledgement = false
+    /// The frames whose acknowledgement is delayed.
+    private var delayed = (frames: 0, bytes: 0)
+
+    /// An acknowledgement is due at once when either of these limits is reached, so that the peer keeps sending.
+    package static let delayLimit = (frames: 64, bytes: LaneFrame.targetBytes)
 
     private struct UnsyncedFrame {
         let number: UInt64
@@ -26,11 +31,21 @@ package struct ReceiveWindow {
     package var unsyncedCount: Int { unsynced.count }
 
     /// Accepts the next frame. Returns false if the frame is a duplicate or if an earlier one is missing.
-    package mutating func accept(_ number: UInt64) -> Bool {
-        owesAcknowledgement = true
-        guard number == received + 1 else { return false }
-        received = number
-        return true
+    ///
+    /// - Parameter size: the size of the frame in bytes, if its acknowledgement can wait for the next sync. With nil,
+    ///   the acknowledgement is due at once.
+    package mutating func accept(_ number: UInt64, delaying size: Int? = nil) -> Bool {
+        let isNext = number == received + 1
+        if isNext { received = number }
+        if let size { delayed = (delayed.frames + 1, delayed.bytes + size) }
+        let isAtLimit = delayed.frames >= Self.delayLimit.frames || delayed.bytes >= Self.delayLimit.bytes
+        if !isNext || size == nil || isAtLimit { owesAcknowledgement = true }
+        return isNext
+    }
+
+    /// Makes a delayed acknowledgement due. Call it regularly, so that a slow sync does not make the peer resend.
+    package mutating func endDelay() {
+        if delayed.frames > 0 { owesAcknowledgement = true }
     }
 
     /// Notes what must be synced before the last frame is durable.
@@ -58,5 +73,5 @@ package struct ReceiveWindow {
     }
 
     /// Notes that a frame was sent. Every frame contains the acknowledgements.
-    package mutating func acknowledged() { owesAcknowledgement = false }
+    package mutating func acknowledged() { (owesAcknowledgement, delayed) = (false, (0, 0)) }
 }

@@ -91,9 +91,9 @@ package struct RecordPush {
             }
             body.append(item)
             prepared.removeFirst()
+            if prepared.isEmpty { prepared = [] }  // Releases the memory.
         }
         guard prepared.isEmpty else { return false }
-        prepared = []  // Releases the memory.
         // Advance `through` only after all prepared items are sent. Otherwise, a peer that has synced some of them
         // would count as having them all.
         through = max(through, preparedThrough)

@@ -38,8 +38,13 @@ package struct ReplicatedCount {
         let peersNeeded = min(replicas, max(members, minimumMembers)) / 2
         var through = own
         if peersNeeded > 0 {
-            let synced = peers.filter { !removed.contains($0.node) }.map(\.through).sorted(by: >)
-            through = synced.count < peersNeeded ? 0 : min(own, synced[peersNeeded - 1])
+            // Find the highest number that enough peers have reached. There are few peers, and sorting would allocate.
+            let counted = removed.isEmpty ? peers : peers.filter { !removed.contains($0.node) }
+            var reached = self.through
+            for peer in counted where peer.through > reached {
+                if counted.count(where: { $0.through >= peer.through }) >= peersNeeded { reached = peer.through }
+            }
+            through = min(own, reached)
         }
         guard through > self.through else { return nil }
         self.through = through

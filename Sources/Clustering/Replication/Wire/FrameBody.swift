@@ -2,7 +2,8 @@ import Model
 
 /// The items of a frame that is being written. Items that are too large for the bus are refused.
 package struct FrameBody {
-    private var writer = ByteWriter(reservingCapacity: 256)
+    // Most bodies stay empty, so the first item allocates the memory.
+    private var writer = ByteWriter(reservingCapacity: 0)
     /// The version of the lane format in which the items are encoded.
     package let version: UInt8
     /// The maximum size of an item, in bytes.
@@ -43,6 +44,7 @@ package struct FrameBody {
     /// oversized record is sent as absent, so that the peer can accept the records after it.
     package mutating func append(_ item: LaneItem) {
         precondition(!isFull, "an item begins below the target")
+        if isEmpty { writer = ByteWriter(reservingCapacity: 512) }
         let start = writer.bytes.count
         item.encode(into: &writer, version: version)
         let size = writer.bytes.count - start

@@ -38,11 +38,25 @@ package struct LaneFrame: Sendable {
         self.items = items
     }
 
-    package func encode() -> [UInt8] {
-        var writer = ByteWriter(reservingCapacity: 1_024)
+    /// Whether the frame contains only messages of disk topics. The receiver will soon report their sync, so it needs no
+    /// separate frame to report their arrival.
+    var hasOnlyDiskMessages: Bool {
+        items.allSatisfy { item in
+            switch item {
+            case .record(let record): record.position > 0 && record.message != nil
+            case .deferSync: true
+            default: false
+            }
+        }
+    }
+
+    /// - Parameter body: encoded items that follow ``items``.
+    package func encode(followedBy body: [UInt8] = []) -> [UInt8] {
+        var writer = ByteWriter(reservingCapacity: Self.maximumHeaderBytes + body.count)
         writer.u8(version)
         for field in [sequence, received, durable, credit] { writer.varint(field) }
         for item in items { item.encode(into: &writer, version: version) }
+        writer.raw(body)
         return writer.bytes
     }
 
