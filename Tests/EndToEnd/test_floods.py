@@ -148,9 +148,34 @@ def test_a_client_that_does_not_read_presence_events_is_disconnected(node):
                 wire.answer("join")
             for number in range(1, 12_001):
                 busy.say("set-presence", topicName="rooms/1", state=f"{number:1000}", id=number)
-                if number % 100 == 0:
+                if number % 50 == 0:
                     busy.answer(number)
+                    # A single user may not change its state this often.
+                    busy.say("auth", token=token(str(number), ["user"]) if number < 12_000 else ANN, id="auth")
+                    busy.answer("auth")
             assert [each["user"] for each in node.get("/api/v1/connections")["data"]["connections"]] == ["ann"]
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        [("set-presence", {"state": 1}), ("set-presence", {"state": 2})],
+        [("set-presence", {"state": 1}), ("set-presence", {"state": None})],
+        [("unsubscribe", {}), ("subscribe", {"presence": True})],
+        [("subscribe", {"presence": False}), ("subscribe", {"presence": True})],
+    ],
+    ids=["replace state", "remove state", "unsubscribe", "replace subscription"],
+)
+def test_a_flood_of_presence_changes_is_refused(node, connect_client, changes):
+    create_rooms(node, 1)
+    with contextlib.closing(Wire(node, token=EVE)) as wire:
+        wire.say("subscribe", topicName="rooms/1", presence=True, id="join")
+        wire.answer("join")
+        flood = [{"id": 1, "method": name, "attributes": {"topicName": "rooms/1", **rest}} for name, rest in changes]
+        send_together(wire, flood * 300)
+        responses = itertools.islice((frame for frame in frames(wire) if frame["type"] == "response"), 600)
+        assert "RATE_LIMIT_EXCEEDED" in json.dumps([each for each in responses if not each["ok"]])
+        connect_client(node, ANN).subscribe("rooms/1", presence=True)
 
 
 def test_only_the_start_of_a_large_burst_is_compressed(node, connect_client):

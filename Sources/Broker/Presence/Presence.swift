@@ -25,6 +25,8 @@ package struct Presence {
     private var typistsOfTopics: [TopicName: ConnectionList] = [:]
     /// The rate limiter of each open connection that has typed.
     private var typingStarts: [ConnectionID: TokenBucket] = [:]
+    /// How often clients have changed their presence.
+    var rates = PresenceRates()
 
     private struct Typist {
         let session: String
@@ -114,8 +116,19 @@ package struct Presence {
                 "\"state\" has \(state.count) bytes; it may have at most \(settings.presenceStateBytes)")
             return turn.refuse(refusal, participant.connection, reference)
         }
+        // The first state is part of joining.
+        let isFirst = entry.state.isEmpty && !state.isEmpty
+        guard isFirst || rates.charge(participant, in: name, at: turn.now.monotonic) else {
+            return turn.refuse(.rateLimited, participant.connection, reference)
+        }
         announce(name, PresenceEntry(user: entry.user, since: entry.since, state: state), participant, &turn)
         turn.answer(.presenceSet(name), participant.connection, reference)
+    }
+
+    /// Counts a switch to another user as one change in each of the member's topics. Returns false at a rate limit.
+    mutating func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
+        let names = members[participant.connection]?.keys.sorted() ?? []
+        return names.allSatisfy { rates.charge(participant, in: $0, at: now) }
     }
 
     /// Updates a session's presence entries after it has authenticated as a different user. Entries that show a custom

@@ -1,6 +1,25 @@
 import Model
 
 extension Shard {
+    /// Returns the reason why a subscription that other clients can see may not become live now.
+    func joinRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex, at now: MonotonicTime) -> Refusal? {
+        guard task.presence == .member || task.channel.occupancy.contains(.counted), let name = task.filter.exact
+        else { return nil }
+        let participant = sessions[sessionIndex].participant
+        guard presence.rates.allows(participant, in: name, at: now) else { return .rateLimited }
+        // Other subscriptions may have taken the remaining room while this one was being set up.
+        return presence.refusal(
+            of: task.filter, task.presence, task.connection, announced: announcedCount(for: participant.user))
+    }
+
+    /// Counts a change of presence if the client ends or replaces a subscription that other clients can see.
+    mutating func chargeLeaving(
+        _ filter: TopicFilter, _ old: Session.Subscription, _ sessionIndex: SessionIndex, at now: MonotonicTime
+    ) {
+        guard old.presence == .member || old.occupancy.contains(.counted), let name = filter.exact else { return }
+        presence.rates.charge(sessions[sessionIndex].participant, in: name, at: now)
+    }
+
     mutating func setTyping(
         _ name: TopicName, _ isTyping: Bool, _ state: [UInt8], _ reference: RequestReference,
         _ sessionIndex: SessionIndex, _ turn: inout Turn

@@ -105,7 +105,12 @@ extension Shard {
             turn.refuse(refusal, connection, reference)
             // An unauthenticated client has only one attempt.
             if sessions[sessionIndex].isUnauthenticated { endUnauthenticated(sessionIndex, refusal, &turn) }
-        case .success(let principal): authenticate(sessionIndex, as: principal, reference, &turn)
+        case .success(let principal):
+            let before = sessions[sessionIndex].participant
+            guard principal.user == before.user || presence.chargeUserChange(of: before, at: now.monotonic) else {
+                return turn.refuse(.rateLimited, connection, reference)
+            }
+            authenticate(sessionIndex, as: principal, reference, &turn)
         }
     }
 

@@ -12,6 +12,7 @@ extension Shard {
             return activateWaiting(id, task, name, sessionIndex, &turn)
         }
         if let refusal = activationRefusal(task, sessionIndex, topic) { return abandon(id, refusal, &turn) }
+        if let refusal = joinRefusal(task, sessionIndex, at: turn.now.monotonic) { return abandon(id, refusal, &turn) }
         removeTask(id, &turn)
         sessions[sessionIndex].completeDeferredReply()
         let before = register(task, sessionIndex, &turn)
@@ -102,6 +103,9 @@ extension Shard {
             sessions[sessionIndex].pendingCursorEntries -= replaced.cursorEntryCount
             sessions[sessions.root(of: sessionIndex)].selectors.release(replaced.selector)
             if replaced.holdsInterest { interests.release(task.filter, &turn) }
+            if replaced.presence != task.presence {
+                chargeLeaving(task.filter, replaced, sessionIndex, at: turn.now.monotonic)
+            }
             return replaced.presence
         }
         subscriptions.insert(task.filter, of: task.connection)

@@ -35,6 +35,7 @@ extension Shard {
     ) {
         let denial = refusal(of: .read, on: name, to: sessions[sessionIndex].principal)
         if let refusal = denial ?? limitRefusal(task, sessionIndex) { return abandon(id, refusal, &turn) }
+        if let refusal = joinRefusal(task, sessionIndex, at: turn.now.monotonic) { return abandon(id, refusal, &turn) }
         removeTask(id, &turn)
         sessions[sessionIndex].completeDeferredReply()
         let before = register(task, sessionIndex, &turn)

@@ -106,6 +106,9 @@ extension Shard {
             for id in sessions[sessionIndex].tasks[filter]?.sorted() ?? [] {
                 abandon(id, .invalidMessage("an unsubscribe cancelled the subscription before it was live"), &turn)
             }
+            if let old = sessions[sessionIndex].subscriptions[filter] {
+                chargeLeaving(filter, old, sessionIndex, at: turn.now.monotonic)
+            }
             removeSubscription(sessionIndex, filter, &turn)
         }
         for topic in Set(filters.compactMap { $0.exact.flatMap { topics.index(of: $0) } }).sorted() {

@@ -1,0 +1,51 @@
+import Model
+
+/// Limits how often a client changes its presence, because each change goes to all observers on all nodes.
+///
+/// A change is leaving a topic, replacing a state, or switching to another user. Joining and closing do not count, so
+/// that many connections of one user can reconnect together. A client at a limit can still leave, but cannot join.
+struct PresenceRates {
+    /// The maximum number of changes per second that a client makes in one topic. It is enough for updates at 60 Hz.
+    private static let topicLimit = 100
+    /// The maximum number of changes per second that a client makes in all topics together.
+    private static let totalLimit = 2_000
+
+    /// The changes in the current second.
+    private var counts: [Client: Counts] = [:]
+    private var secondEnds = MonotonicTime.zero
+
+    /// All connections of a user count together. Otherwise, reconnecting would reset the limits.
+    private enum Client: Hashable {
+        case user(String)
+        case anonymous(session: String)
+
+        init(_ participant: Participant) {
+            self = participant.user.isEmpty ? .anonymous(session: participant.session) : .user(participant.user)
+        }
+    }
+
+    private struct Counts {
+        var total = 0
+        var topics: [TopicName: Int] = [:]
+
+        mutating func add(_ name: TopicName) {
+            total += 1
+            topics[name, default: 0] += 1
+        }
+    }
+
+    /// Whether the client is below both limits.
+    func allows(_ participant: Participant, in name: TopicName, at now: MonotonicTime) -> Bool {
+        guard now < secondEnds, let own = counts[Client(participant)] else { return true }
+        return own.total < Self.totalLimit && own.topics[name, default: 0] < Self.topicLimit
+    }
+
+    /// Counts a change. Returns false if the client has already reached a limit.
+    @discardableResult
+    mutating func charge(_ participant: Participant, in name: TopicName, at now: MonotonicTime) -> Bool {
+        guard allows(participant, in: name, at: now) else { return false }
+        if secondEnds <= now { (counts, secondEnds) = ([:], now + .seconds(1)) }
+        counts[Client(participant), default: Counts()].add(name)
+        return true
+    }
+}

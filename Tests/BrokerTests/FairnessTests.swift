@@ -1,0 +1,47 @@
+import Broker
+import Model
+import Testing
+
+@Suite("A shard with a greedy client")
+struct FairnessTests {
+    private let eve = Principal(user: "eve", roles: ["user"])
+
+    /// Sends commands, and returns how many were refused.
+    private func refusals(_ commands: [Command], from client: ConnectionID, on bench: Bench) -> Int {
+        for command in commands { bench.send(command, from: client) }
+        bench.settle()
+        return bench.lines(client).count { $0.hasPrefix("refused") }
+    }
+
+    @Test("limits a user's presence changes per second", arguments: [(1, 100), (25, 2_000)])
+    func presenceChanges(rooms: Int, limit: Int) {
+        let bench = Bench()
+        let client = bench.open(0, eve)
+        for room in 0..<rooms {
+            bench.create("\(room)")
+            bench.send(.follow("\(room)", presence: .member), from: client)
+        }
+        let changes = (0...(rooms + limit)).map { Command.setPresence(topic("\($0 % rooms)"), state: [49]) }
+        #expect(refusals(changes, from: client, on: bench) == 1)
+
+        let join = [Command.follow("0", presence: .member)]
+        #expect(refusals(join, from: bench.open(1, eve), on: bench) == 1)
+        #expect(refusals(join, from: bench.open(2), on: bench) == 0)
+        bench.send(.authenticate(token: "t"), from: client)
+        let (reference, other) = (bench.verifications[0].reference, Principal(user: "other", roles: ["user"]))
+        bench.run { $0.verified(client, reference, .success(other), at: bench.now, into: &$1) }
+        #expect(refusals([], from: client, on: bench) == 1)
+
+        bench.wait(.seconds(1))
+        #expect(refusals([changes[0]] + join, from: client, on: bench) == 0)
+    }
+
+    @Test("applies the presence limit to subscriptions that are set up together")
+    func pendingMembers() {
+        var settings = ShardSettings()
+        settings.presencesPerConnection = 1
+        let bench = Bench(settings: settings)
+        for name in ["a", "b"] { bench.create(name, durability: .memory) }
+        #expect(refusals([.follow("a", "b", presence: .member)], from: bench.open(0), on: bench) == 1)
+    }
+}
