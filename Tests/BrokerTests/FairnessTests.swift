@@ -44,4 +44,26 @@ struct FairnessTests {
         for name in ["a", "b"] { bench.create(name, durability: .memory) }
         #expect(refusals([.follow("a", "b", presence: .member)], from: bench.open(0), on: bench) == 1)
     }
+
+    @Test("keeps some topics for other users and for admins", arguments: [false, true])
+    func topics(onFirstUse: Bool) {
+        var settings = ShardSettings()
+        settings.topics = 40
+        let bench = Bench(settings: settings)
+        func created(by client: ConnectionID) -> Int {
+            let before = bench.ledger.registry.liveCount
+            for number in 0..<60 {
+                var publish = Command.Publish(topic: topic("\(client.index)/\(number)"), payload: [49])
+                publish.createsTopic = TopicDefaults()
+                bench.send(onFirstUse ? .publish(publish) : .createTopic(.init(name: publish.topic)), from: client)
+            }
+            return bench.ledger.registry.liveCount - before
+        }
+        let alice = bench.open(0)
+        #expect(created(by: bench.open(1, eve)) == 40)
+        #expect(created(by: alice) == 2)
+        bench.send(.destroyTopic(topic("0/0")), from: alice)
+        #expect(created(by: alice) == 1)
+        #expect(created(by: bench.open(2, Principal(user: "", roles: ["admin"]))) == (onFirstUse ? 8 : 60))
+    }
 }

@@ -28,8 +28,3 @@ struct AnnouncementCounts<Holder: Hashable> {
         total += difference
     }
 }
-
-/// How far a user who holds `count` presence entries may exceed a limit that all users share.
-///
-/// A single user could use up a shared limit. So users who hold less than 5% of the limit may exceed it by 25%.
-func presenceReserve(beyond limit: Int, forUserWith count: Int) -> Int { count < limit / 20 ? limit / 4 : 0 }

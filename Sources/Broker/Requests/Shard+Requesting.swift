@@ -33,11 +33,11 @@ extension Shard {
     }
 
     /// How many presence entries this loop has announced: members of topics, responders, and members of queue groups.
-    /// The result is reduced by the amount by which `user` may exceed the limit (see `presenceReserve`).
+    /// The result is reduced by the amount by which `user` may exceed the limit (see `reserve`).
     func announcedCount(for user: String) -> Int {
         let total = presence.announcedCount + requests.announcedCount + memberships.counts.total + sharing.counts.total
         let own = presence.counts[user] + requests.counts[user] + memberships.counts[user] + sharing.counts[user]
-        return max(0, total - presenceReserve(beyond: settings.presences, forUserWith: own))
+        return max(0, total - reserve(beyond: settings.presences, forUserWith: own))
     }
 
     /// Handles the timeouts that expire at this time.

@@ -41,15 +41,14 @@ extension Shard {
         // A client with delegated rights can invent any number of topic names. Reserve half of the topic limit for
         // other clients.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
-        guard topics.count < settings.topicsOnFirstUse / (isDelegated ? 2 : 1) else {
-            throw .unavailable(
-                "the cluster has \(topics.count) topics and cannot create more automatically: delete unused topics")
-        }
+        let owner = rule?.owner ?? defaults?.owner ?? principal.user
+        let limit = settings.topics / (isDelegated ? 2 : 1)
+        if let refusal = capacityRefusal(limit: limit, owner: owner, principal) { throw refusal }
         var retention = rule?.retention ?? defaults?.retention
         if retention == nil, settings.defaultRetention == .unlimited { retention = defaults?.fallbackRetention }
         let creation = TopicCreation(
             name: name, kind: .stream, durability: rule?.durability ?? defaults?.durability ?? .disk,
-            owner: rule?.owner ?? defaults?.owner ?? principal.user, groups: principal.groups,
+            owner: owner, groups: principal.groups,
             settings: TopicSettings(
                 retention: retention ?? settings.defaultRetention,
                 permission: rule?.permission ?? defaults?.permission ?? settings.defaultPermission))
@@ -265,12 +264,27 @@ extension Shard {
         if owner != principal.user, !access.isAdmin(principal) {
             return .permissionDenied(action: "set another owner", topic: create.name.text)
         }
+        if !access.isAdmin(principal), topics.index(of: create.name) == nil,
+            let refusal = capacityRefusal(limit: settings.topics, owner: owner, principal)
+        {
+            return refusal
+        }
         guard create.kind == .table else { return Self.retentionRefusal(create.retention) }
         if create.durability == .memory {
             return .notSupported("a table is kept on disk: \"durability\" must be \"disk\"")
         }
         if create.retention != .unlimited { return Self.tableRetention }
         return nil
+    }
+
+    /// Returns the reason why there is no room for another topic. Above `limit`, only admins and the owners of few
+    /// topics get one.
+    private func capacityRefusal(limit: Int, owner: String, _ principal: Principal) -> Refusal? {
+        guard topics.count >= limit else { return nil }
+        let own = access.isAdmin(principal) ? 0 : topics.countsOfOwners[owner, default: 0]
+        let extra = reserve(beyond: settings.topics, forUserWith: own)
+        if extra > 0, topics.count < settings.topics + extra { return nil }
+        return .unavailable("the cluster has \(topics.count) topics and cannot create more: delete unused topics")
     }
 
     /// Returns the reason why a retention is invalid. A limit of 0 would drop every message at once.

@@ -36,7 +36,7 @@ extension Shard {
         guard let topic = topics.index(of: definition.name), let before = topics[ifKnown: topic]?.definition else {
             return
         }
-        topics[topic].definition = definition
+        topics.redefine(topic, as: definition)
         updateConsumers(of: topic, isNew: false, &turn)
         if before.durability != definition.durability {
             for sessionIndex in topics[topic].followerSessions {

@@ -13,6 +13,8 @@ package struct Topics {
     private var indexes: [TopicName: TopicIndex] = [:]
     /// The names of the topics, in order.
     private(set) var names = TopicNames()
+    /// The number of topics that each user owns.
+    private(set) var countsOfOwners: [String: Int] = [:]
     /// The topics that have at least one follower.
     private var followed: Set<TopicIndex> = []
     private var freeIndexes: [TopicIndex] = []
@@ -60,6 +62,7 @@ package struct Topics {
     package mutating func insert(_ definition: TopicDefinition, heads: Cursor) -> TopicIndex {
         precondition(indexes[definition.name] == nil, "a topic is added once")
         names.insert(definition.name)
+        addToCount(of: definition.owner, 1)
         let state = TopicState(definition, heads: heads, lastSequence: deliveredThrough)
         let topic: TopicIndex
         if let free = freeIndexes.popLast() {
@@ -75,11 +78,24 @@ package struct Topics {
 
     package mutating func remove(_ topic: TopicIndex) {
         guard let name = states[topic.rawValue]?.name else { return }
+        addToCount(of: self[topic].definition.owner, -1)
         states[topic.rawValue] = nil
         indexes[name] = nil
         followed.remove(topic)
         names.remove(name)
         freeIndexes.append(topic)
+    }
+
+    /// Replaces the definition of a topic within its generation.
+    mutating func redefine(_ topic: TopicIndex, as definition: TopicDefinition) {
+        addToCount(of: self[topic].definition.owner, -1)
+        addToCount(of: definition.owner, 1)
+        self[topic].definition = definition
+    }
+
+    private mutating func addToCount(of owner: String, _ difference: Int) {
+        let count = countsOfOwners[owner, default: 0] + difference
+        countsOfOwners[owner] = count > 0 ? count : nil
     }
 
     // MARK: Receivers

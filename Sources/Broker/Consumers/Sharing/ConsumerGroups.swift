@@ -72,7 +72,7 @@ struct ConsumerGroup {
 
     func hasRoom(for user: String) -> Bool {
         let limit = ConsumerLimits.membersPerGroup
-        return count < limit + presenceReserve(beyond: limit, forUserWith: counts[user])
+        return count < limit + reserve(beyond: limit, forUserWith: counts[user])
     }
 
     var oldestMember: SharingMember? { members.min { ($0.value.since, $0.key) < ($1.value.since, $1.key) }?.value }
