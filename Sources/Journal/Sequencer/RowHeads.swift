@@ -7,8 +7,14 @@ struct RowHeads: Sendable {
     private var tables: [TopicGeneration: [String: RowHead]]
     /// The number of rows, including deleted ones.
     private(set) var count: Int
+    /// The maximum number of rows, without the reserve.
+    private let limit: Int
+    /// How many rows each publisher has added above the limit. Stored rows are indexed without their publishers, so
+    /// these counts begin again at a restart.
+    private var reserveUse: [String: Int] = [:]
 
-    init(_ tables: [TopicGeneration: [String: RowHead]]) {
+    init(_ tables: [TopicGeneration: [String: RowHead]], limit: Int) {
+        self.limit = limit
         self.tables = tables
         count = tables.values.reduce(0) { $0 + $1.count }
     }
@@ -27,7 +33,7 @@ struct RowHeads: Sendable {
     /// - Parameter isRepeat: whether another origin has already published the same message. If so, this copy must not
     ///   replace the original.
     func version(
-        of draft: Draft, in table: TopicGeneration, isRepeat: Bool, capacity: Int
+        of draft: Draft, in table: TopicGeneration, isRepeat: Bool
     ) -> Result<Change, SequencerRefusal> {
         guard let key = draft.key, let wish = draft.row else { return .failure(.notAStream) }
         let known = tables[table]?[key]
@@ -39,7 +45,7 @@ struct RowHeads: Sendable {
             return .failure(.rowForbidden(event))
         }
         if isEnd, known?.isDeleted ?? true { return .failure(.rowUnknown) }
-        guard known != nil || count < capacity else { return .failure(.rowLimit(capacity)) }
+        guard known != nil || hasRoom(for: draft) else { return .failure(.rowLimit(limit)) }
         let readers: RowReaders?
         switch wish.readers {
         // Subscribers receive the last value with the deletion. Only those who could read the row may see it.
@@ -53,8 +59,14 @@ struct RowHeads: Sendable {
         return .success(Change(version: version, event: event, formerPayload: isAsRead ? wish.former?.payload : nil))
     }
 
+    private func hasRoom(for draft: Draft) -> Bool {
+        // `$consumers` has its own limit. Otherwise, users who fill tables could block the sessions of all other users.
+        count < limit || draft.topic == .consumers
+            || count - limit < reserve(beyond: limit, forUserWith: reserveUse[draft.publisher, default: 0])
+    }
+
     /// Adds a version. Returns whether it is the newest one, and who could read the version that it replaced.
-    mutating func merge(_ head: RowHead, key: String, in table: TopicGeneration) -> (
+    mutating func merge(_ head: RowHead, key: String, by publisher: String, in table: TopicGeneration) -> (
         isNewest: Bool, replaced: FormerReaders
     ) {
         let known = tables[table]?[key]
@@ -62,10 +74,14 @@ struct RowHeads: Sendable {
         tables[table, default: [:]][key] = head
         guard let known else {
             count += 1
+            if count > limit { reserveUse[publisher, default: 0] += 1 }
             return (true, .nobody)
         }
         return (true, known.isDeleted ? .nobody : FormerReaders.nobody.adding(known.readers))
     }
 
-    mutating func forget(_ table: TopicGeneration) { count -= tables.removeValue(forKey: table)?.count ?? 0 }
+    mutating func forget(_ table: TopicGeneration) {
+        count -= tables.removeValue(forKey: table)?.count ?? 0
+        if count <= limit { reserveUse = [:] }
+    }
 }

@@ -19,7 +19,6 @@ package struct Sequencer: Sendable {
     private var recent: MessageIDCache
     private var clockOffsets: ClockOffsets
     private var rows: RowHeads
-    private let rowLimit: Int
 
     package init(start: SequencerStart, settings: SequencerSettings = SequencerSettings()) {
         origin = start.origin
@@ -30,8 +29,7 @@ package struct Sequencer: Sendable {
         clock = HybridClock(last: start.time)
         recent = MessageIDCache(settings: settings)
         clockOffsets = ClockOffsets(own: start.origin)
-        rows = RowHeads(start.rows)
-        rowLimit = settings.rows
+        rows = RowHeads(start.rows, limit: settings.rows)
         for (message, arrival) in zip(start.recent, start.arrivals) {
             recent.insert(
                 message.key,
@@ -98,10 +96,7 @@ package struct Sequencer: Sendable {
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
         if topic.kind == .table {
-            // The row limit does not apply to `$consumers`, which has its own limit. Otherwise, a user who fills a
-            // table could block the sessions of all other users.
-            let capacity = draft.topic == TopicName.consumers ? Int.max : rowLimit
-            switch rows.version(of: draft, in: topicGeneration, isRepeat: known != nil, capacity: capacity) {
+            switch rows.version(of: draft, in: topicGeneration, isRepeat: known != nil) {
             case .failure(let refusal): return .failure(refusal)
             case .success(let made): (event, change) = (made.event.rawValue, made)
             }
@@ -238,7 +233,8 @@ package struct Sequencer: Sendable {
         guard let message = record.message, message.row != nil, let key = message.key, let head = RowHead(record),
             message.generation > registry.ended(message.topic)
         else { return nil }
-        return rows.merge(head, key: key, in: TopicGeneration(name: message.topic, generation: message.generation))
+        let table = TopicGeneration(name: message.topic, generation: message.generation)
+        return rows.merge(head, key: key, by: message.publisher, in: table)
     }
 
     private mutating func append(

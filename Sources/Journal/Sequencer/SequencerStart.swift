@@ -76,8 +76,8 @@ package struct SequencerSettings: Sendable {
     package var window: Duration = .seconds(300)
     /// The maximum number of message ids to remember. The oldest are dropped first.
     package var capacity = 1_000_000
-    /// The maximum number of table rows on this node, including deleted ones. At the limit, this node refuses to create
-    /// rows, except in `$consumers`.
+    /// The maximum number of table rows on this node, including deleted ones. Each user may exceed it by 5%, and all
+    /// users together by 25%. After that, this node refuses to create rows, except in `$consumers`.
     package var rows = 1_000_000
 
     package init() {}

@@ -25,10 +25,10 @@ struct RowTests {
 
     private func draft(
         _ key: String, _ payload: String, readers: RowDraft.Readers = .kept, rights: PermissionMask.Rights = .all,
-        writer: Principal? = nil, id: String? = nil, needsOwnRecord: Bool = false
+        writer: Principal? = nil, id: String? = nil, needsOwnRecord: Bool = false, user: String = "ada"
     ) -> Draft {
         Draft(
-            topic: table, event: "new-message", key: key, publisher: "ada", source: "s", messageID: id, timeToLive: nil,
+            topic: table, event: "new-message", key: key, publisher: user, source: "s", messageID: id, timeToLive: nil,
             payload: Array(payload.utf8), needsOwnRecord: needsOwnRecord,
             row: RowDraft(readers: readers, rights: rights, writer: writer))
     }
@@ -187,5 +187,17 @@ struct RowTests {
         #expect(sequencer.rowCount == 3)
         _ = try sequencer.destroy(table, at: wall, into: &batch).get()
         #expect(sequencer.rowCount == 0)
+    }
+
+    @Test("gives each user a part of a reserve above its limit")
+    func reserve() throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 100), [])
+        let counts = ["a", "b", "c", "d", "e", "f"].map { user in
+            for key in 0..<200 {
+                _ = sequencer.publish(draft("\(user)\(key)", "1", user: user), at: wall, into: &batch)
+            }
+            return sequencer.rowCount
+        }
+        #expect(counts == [105, 110, 115, 120, 125, 125])
     }
 }
