@@ -66,4 +66,22 @@ struct FairnessTests {
         #expect(created(by: alice) == 1)
         #expect(created(by: bench.open(2, Principal(user: "", roles: ["admin"]))) == (onFirstUse ? 8 : 60))
     }
+
+    @Test("keeps some public channels for other addresses")
+    func channels() {
+        let bench = Bench()
+        // With this many loops, each has room for 100 public channels.
+        let location = ShardLocation(origin: bench.ledger.home, loops: Occupancy.entriesPerNode / 200)
+        bench.shard = Shard(access: .standard, ledger: bench.ledger, location: location)
+        func subscribed(_ index: UInt32, from address: AddressKey) -> Int {
+            let client = ConnectionID(index: index, generation: 1)
+            bench.run { $0.open(client, session: "\(index)", principal: eve, from: address, at: bench.now, into: &$1) }
+            var subscribe = Command.Subscribe(filters: (0..<150).map { filter("\(index)/\($0)") })
+            (subscribe.channel.missingTopic, subscribe.channel.occupancy) = (.wait, .counted)
+            return 150 - refusals([.subscribe(subscribe)], from: client, on: bench)
+        }
+        #expect([subscribed(0, from: 1), subscribed(1, from: 1), subscribed(2, from: 2)] == [100, 0, 5])
+        bench.close(ConnectionID(index: 2, generation: 1))
+        #expect(subscribed(3, from: 2) == 5)
+    }
 }

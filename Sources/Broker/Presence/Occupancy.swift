@@ -16,6 +16,8 @@ package struct Occupancy {
     private let location: ShardLocation
     /// The number of counted subscriptions on this loop.
     private var ownCounts: [TopicName: Int] = [:]
+    /// The number of counted subscriptions on this loop, by client address.
+    private var countsOfAddresses: [AddressKey: Int] = [:]
     /// The number of counted subscriptions on all nodes. Topics without any are left out.
     package private(set) var counts: [TopicName: Int] = [:]
     private var countObservers: [TopicName: ConnectionList] = [:]
@@ -31,30 +33,34 @@ package struct Occupancy {
     // MARK: This loop's connections
 
     /// Returns the reason why a subscription with these options cannot be added.
-    package func refusal(of options: OccupancyOptions, in name: TopicName) -> Refusal? {
+    package func refusal(of options: OccupancyOptions, in name: TopicName, from address: AddressKey) -> Refusal? {
         // Ordinary topics may fill only half of the limit. This leaves room for system topics, to which only authorized
         // clients can subscribe.
         let limit = Self.entriesPerNode / location.loops / (name.isSystem ? 1 : 2)
         guard options.contains(.counted), ownCounts[name] == nil, ownCounts.count >= limit else { return nil }
-        return .presenceLimit(limit)
+        // Subscribers of ordinary topics can be anonymous, so the reserve is shared by address.
+        let extra = name.isSystem ? 0 : reserve(beyond: limit, forUserWith: countsOfAddresses[address, default: 0])
+        return ownCounts.count < limit + extra ? nil : .presenceLimit(limit)
     }
 
     /// Applies a change of a subscription's options. `old` is empty for a new subscription, and `new` is empty for one
     /// that has ended.
     package mutating func change(
-        _ name: TopicName, of connection: ConnectionID, from old: OccupancyOptions, to new: OccupancyOptions,
-        _ turn: inout Turn
+        _ name: TopicName, of connection: ConnectionID, at address: AddressKey, from old: OccupancyOptions,
+        to new: OccupancyOptions, _ turn: inout Turn
     ) {
         let (added, removed) = (new.subtracting(old), old.subtracting(new))
-        if added.contains(.counted) { add(1, to: name, &turn) }
-        if removed.contains(.counted) { add(-1, to: name, &turn) }
+        if added.contains(.counted) { add(1, to: name, from: address, &turn) }
+        if removed.contains(.counted) { add(-1, to: name, from: address, &turn) }
         if added.contains(.observesCount) { countObservers[name].append(connection) }
         if removed.contains(.observesCount) { countObservers[name].remove(connection) }
         if added.contains(.observesUsers) { userObservers[name].append(connection) }
         if removed.contains(.observesUsers) { userObservers[name].remove(connection) }
     }
 
-    private mutating func add(_ difference: Int, to name: TopicName, _ turn: inout Turn) {
+    private mutating func add(_ difference: Int, to name: TopicName, from address: AddressKey, _ turn: inout Turn) {
+        let ofAddress = countsOfAddresses[address, default: 0] + difference
+        countsOfAddresses[address] = ofAddress > 0 ? ofAddress : nil
         let count = ownCounts[name, default: 0] + difference
         ownCounts[name] = count > 0 ? count : nil
         let key = PresenceKey(.subscribers, in: name, connection: String(location.loop))

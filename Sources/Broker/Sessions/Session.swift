@@ -8,6 +8,7 @@ package struct Session {
     var principal: Principal
     /// The client's protocol, as shown to operators.
     let dialect: String
+    var address: AddressKey = 0
     /// Whether the client was warned that its token will expire soon.
     var isToldOfExpiry = false
     var subscriptions = SmallDictionary<TopicFilter, Subscription>()
@@ -87,6 +88,9 @@ package struct Session {
         indirect case presence(RequestReference, TopicName)
     }
 }
+
+/// A hash of a client's network address, for limits per address; 0 if the address is unknown.
+package typealias AddressKey = UInt32
 
 /// A session that takes part in presence, requests or queue groups.
 package struct Participant {

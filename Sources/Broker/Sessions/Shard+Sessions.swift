@@ -9,7 +9,7 @@ extension Shard {
     ///   - dialect: the client's protocol, as shown to operators.
     package mutating func open(
         _ connection: ConnectionID, session name: String, principal: Principal?, rate: Int? = nil,
-        speaking dialect: String = "", at now: Now, into effects: inout [ShardEffect]
+        speaking dialect: String = "", from address: AddressKey = 0, at now: Now, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
@@ -17,6 +17,7 @@ extension Shard {
         var session = Session(connection: connection, name: name, principal: known, dialect: dialect)
         pacing.opened(connection, rate: rate, at: turn.now.monotonic)
         session.isUnauthenticated = principal == nil
+        session.address = address
         let sessionIndex = sessions.insert(session)
         scheduleExpiry(sessionIndex, &turn)
         let limit = principal == nil ? settings.firstMessageLimit : nil

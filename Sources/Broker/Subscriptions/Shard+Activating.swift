@@ -71,7 +71,9 @@ extension Shard {
                 "this connection's filters already have \(SessionWildcards.shapeLimit) different arrangements of "
                     + "wildcards, which is the maximum: unsubscribe from something, or use a broader filter")
         }
-        if let name = task.filter.exact, let refusal = occupancy.refusal(of: task.channel.occupancy, in: name) {
+        if let name = task.filter.exact,
+            let refusal = occupancy.refusal(of: task.channel.occupancy, in: name, from: sessions[sessionIndex].address)
+        {
             return refusal
         }
         let limit = settings.subscriptionsPerConnection
@@ -90,7 +92,9 @@ extension Shard {
             occupancy: task.channel.occupancy)
         if let name = task.filter.exact {
             let old = sessions[sessionIndex].subscriptions[task.filter]?.occupancy ?? []
-            occupancy.change(name, of: task.connection, from: old, to: subscription.occupancy, &turn)
+            occupancy.change(
+                name, of: task.connection, at: sessions[sessionIndex].address, from: old, to: subscription.occupancy,
+                &turn)
         }
         if task.filter.exact == nil, let cursors = task.since?.cursors {
             subscription.pendingCursors = cursors.filter {

@@ -135,7 +135,9 @@ extension Shard {
         let participant = sessions[sessionIndex].participant
         presence.unsubscribed(filter, removed.presence, participant, &turn)
         if let name = filter.exact {
-            occupancy.change(name, of: participant.connection, from: removed.occupancy, to: [], &turn)
+            occupancy.change(
+                name, of: participant.connection, at: sessions[sessionIndex].address, from: removed.occupancy, to: [],
+                &turn)
         }
         dropUnusedGrant(for: filter, sessionIndex)
         if removed.responds, let name = filter.exact { requests.unregisterResponder(name, participant, &turn) }

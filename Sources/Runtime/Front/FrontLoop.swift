@@ -155,9 +155,10 @@ package final class FrontLoop {
     ) -> ConnectionID {
         let connection = number(owner)
         sessionCount += 1
+        let address = AddressKey(truncatingIfNeeded: client(connection)?.address?.subscriber.hashValue ?? 0)
         shard.open(
             connection, session: sessionPrefix + String(sessionCount, radix: 36), principal: principal, rate: rate,
-            speaking: dialect, at: settings.clock(), into: &effects)
+            speaking: dialect, from: address, at: settings.clock(), into: &effects)
         executeEffects()
         return connection
     }
