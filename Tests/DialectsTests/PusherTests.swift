@@ -112,4 +112,20 @@ struct PusherWebhookTests {
         for _ in 0..<150_000 { webhooks.enqueue(event, at: .zero, into: &effects) }
         #expect((1..<50_000).contains(effects.count))
     }
+
+    @Test("sends the event of a private channel at once during a flood in public channels")
+    func publicFlood() throws {
+        var (webhooks, effects) = (Self.webhooks(), [PusherWebhooks.Effect]())
+        for (name, count) in [("cache-a", 150_000), ("private-cache-a", 1)] {
+            let event = PusherWebhookEvent(.cacheMiss, in: try app.settings.namespace.channel(name), of: app)
+            for _ in 0..<count { webhooks.enqueue(event, at: .zero, into: &effects) }
+        }
+        webhooks.advance(to: Now(monotonic: .zero, wall: WallTime(milliseconds: 0)), into: &effects)
+        var channels: [String] = []
+        for case .post(let request) in effects {
+            channels +=
+                try JSONView(parsing: request.body)["events"]?.elements().compactMap { $0["channel"]?.string } ?? []
+        }
+        #expect(channels.suffix(2) == ["cache-a", "private-cache-a"])
+    }
 }

@@ -8,6 +8,8 @@ package struct PusherWebhookEvent: Hashable, Sendable {
     let app: String
     package let channel: String
     package let user: String?
+    /// Whether the channel needs no signature, so that anybody with the app's key can cause the event.
+    let isPublic: Bool
     var clientEvent: ClientEvent?
     var subscriptionCount: Int?
 
@@ -29,6 +31,7 @@ package struct PusherWebhookEvent: Hashable, Sendable {
 
     package init(_ kind: Kind, in channel: PusherChannel, of app: PusherApp, user: String? = nil) {
         (self.kind, self.app, self.channel, self.user) = (kind, app.settings.id, channel.name, user)
+        isPublic = channel.kind == .public
     }
 
     /// The event that undoes this one; nil if this one is neither an arrival nor a departure.

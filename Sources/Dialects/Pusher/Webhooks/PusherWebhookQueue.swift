@@ -3,8 +3,11 @@ import JSON
 import Model
 
 /// The webhook events that this node must send for one app. One request is in flight at a time, which keeps the order.
+///
+/// Anybody can cause events in public channels. These events wait in their own line, so that they cannot displace the
+/// events of other channels. If both lines are long, each gets half of a request.
 struct PusherWebhookQueue {
-    /// The maximum size of the waiting events: 32 MiB, or about 100,000 events without data. Further ones are dropped.
+    /// The maximum size of each line: 32 MiB, or about 100,000 events without data. Further ones are dropped.
     static let byteLimit = 32 << 20
     /// Events are added to a request until it reaches this size, in bytes.
     static let batchBytes = 32 << 10
@@ -13,14 +16,40 @@ struct PusherWebhookQueue {
     static let retryDelays: ClosedRange<Duration> = .seconds(1) ... .seconds(30)
 
     let app: PusherApp
-    private var waiting: Deque<(event: PusherWebhookEvent, time: MonotonicTime)> = []
-    private var waitingBytes = 0
+    private var publicLine = Line()
+    private var signedLine = Line()
+    private var eventCount: UInt64 = 0
     /// The events that are being sent or retried.
     private var batch: Batch?
     private var batchCount: UInt64 = 0
 
+    private typealias Entry = (event: PusherWebhookEvent, number: UInt64, time: MonotonicTime)
+
+    private struct Line {
+        private var entries: Deque<Entry> = []
+        private(set) var bytes = 0
+
+        mutating func append(_ entry: Entry) -> Bool {
+            guard bytes + entry.event.size <= byteLimit else { return false }
+            entries.append(entry)
+            bytes += entry.event.size
+            return true
+        }
+
+        /// Removes the oldest entries until their size reaches `size`.
+        mutating func removeFirst(bytes size: Int) -> [Entry] {
+            var removed: [Entry] = []
+            let rest = bytes - size
+            while bytes > rest, let entry = entries.popFirst() {
+                bytes -= entry.event.size
+                removed.append(entry)
+            }
+            return removed
+        }
+    }
+
     private struct Batch {
-        var events: [PusherWebhookEvent] = []
+        let events: [PusherWebhookEvent]
         let expiry: MonotonicTime
         var retryDelay = retryDelays.lowerBound
         /// When to send the batch; nil while it is in flight.
@@ -30,14 +59,13 @@ struct PusherWebhookQueue {
     init(app: PusherApp) { self.app = app }
 
     /// Whether a request is in flight or can be sent without waiting for a retry.
-    var isBusy: Bool { batch.map { $0.due == nil } ?? !waiting.isEmpty }
+    var isBusy: Bool { batch.map { $0.due == nil } ?? (publicLine.bytes + signedLine.bytes > 0) }
 
     /// Returns false if the queue is full.
     mutating func append(_ event: PusherWebhookEvent, at now: MonotonicTime) -> Bool {
-        guard waitingBytes + event.size <= Self.byteLimit else { return false }
-        waiting.append((event, now))
-        waitingBytes += event.size
-        return true
+        eventCount += 1
+        let entry = (event, eventCount, now)
+        return event.isPublic ? publicLine.append(entry) : signedLine.append(entry)
     }
 
     /// Returns the request to send now, if any. Each attempt gets a new timestamp, because receivers reject requests
@@ -59,15 +87,14 @@ struct PusherWebhookQueue {
     }
 
     private mutating func takeBatch(at now: MonotonicTime) -> Batch? {
-        guard let first = waiting.first else { return nil }
-        var batch = Batch(expiry: first.time + Self.retryPeriod, due: now)
-        let rest = waitingBytes - Self.batchBytes
-        while waitingBytes > rest, let event = waiting.popFirst()?.event {
-            waitingBytes -= event.size
-            batch.events.append(event)
-        }
+        let publicBytes = min(publicLine.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedLine.bytes))
+        let signed = signedLine.removeFirst(bytes: Self.batchBytes - publicBytes)
+        let entries = signed + publicLine.removeFirst(bytes: publicBytes)
+        // Prefer the time of a signed event, so that old public events do not shorten its retries.
+        guard let first = entries.first else { return nil }
         batchCount += 1
-        return batch
+        let events = entries.sorted { $0.number < $1.number }.map(\.event)
+        return Batch(events: events, expiry: first.time + Self.retryPeriod, due: now)
     }
 
     /// Records the outcome of the request in flight. Returns its events if they were delivered or dropped, and an empty
