@@ -196,4 +196,23 @@ struct ConsumerTests {
             #expect(hasJoined == actions.contains(.consume))
         }
     }
+
+    @Test("waits for room if it resumes while its group is full", arguments: [false, true])
+    func fullGroup(announcementsHaveArrived: Bool) {
+        let join = ConsumerCommand.subscribe([.init(.init(filter("a"), group: "g"), guarantee: .atLeastOnce)])
+        let first = open(0)
+        send(join, from: first)
+        bench.close(first)
+        let others = (1...1_000).map { open($0, name: "\($0)") }
+        for client in others { send(join, from: client) }
+        _ = bench.announced(echoing: announcementsHaveArrived)
+        replicate()
+        let resumed = open(0)
+        #expect(bench.lines(resumed).map { $0.prefix(21) } == ["told CONNECTION_LIMIT", "resumed"])
+        #expect(bench.announced().isEmpty)
+        bench.close(others[999])
+        _ = bench.announced(echoing: announcementsHaveArrived)
+        bench.wait(.seconds(10))
+        #expect(bench.announced(echoing: false).count { $0.hasPrefix("set") } == 1)
+    }
 }

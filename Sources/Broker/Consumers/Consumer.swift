@@ -85,6 +85,8 @@ enum ConsumerDeadline: Hashable, CaseIterable {
     /// Sending or reading was paused, and can continue.
     case retry
     case ackTimeout
+    /// A group that was full may have room now.
+    case rejoin
 }
 
 /// The consumers that are open on one event loop.

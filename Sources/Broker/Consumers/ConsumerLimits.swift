@@ -44,6 +44,8 @@ enum ConsumerLimits {
     /// How long a new group member waits for the group to start. If the group has not started by then, the subscription
     /// is refused.
     static let admissionWait: Duration = .seconds(10)
+    /// How often a resumed consumer tries to join a group that is full.
+    static let rejoinDelay: Duration = .seconds(10)
     /// How long a group waits for an acknowledgement before it gives the message to another member. Applies only to
     /// members without a timeout of their own.
     static let groupAckTimeout: Duration = .seconds(60)

@@ -234,6 +234,7 @@ extension Shard {
         case .retry:
             sharing[consumer.key]?.endPauses()
             serve(consumer, &turn)
+        case .rejoin: rejoinGroups(consumer, &turn)
         case .ackTimeout: redeliverOverdue(consumer, &turn)
         case .save:
             guard !consumer.saves.isInFlight else { return }

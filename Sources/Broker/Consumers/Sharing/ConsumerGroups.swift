@@ -4,8 +4,10 @@ import Model
 struct ConsumerGroups {
     private var groups: [ConsumerKey: ConsumerGroup] = [:]
     private var groupsOfMembers: [String: ConsumerKey] = [:]
-    /// When each member on this loop joined.
-    private var announced: [PresenceKey: WallTime] = [:]
+    /// The group of each member on this loop, and when it joined.
+    private var announced: [PresenceKey: (group: ConsumerKey, since: WallTime)] = [:]
+    /// The members on this loop whose announcements have not come back yet. They already count towards the limit.
+    private var joining: [ConsumerKey: AnnouncementCounts<PresenceKey>] = [:]
     private(set) var counts = AnnouncementCounts<PresenceKey>()
 
     var dispatchers: [ConsumerID] { groups.values.compactMap(\.dispatcher).sorted() }
@@ -15,16 +17,37 @@ struct ConsumerGroups {
         _modify { yield &groups[key] }
     }
 
+    func isAnnounced(_ key: PresenceKey) -> Bool { announced[key] != nil }
+
+    /// Whether a group accepts another member of this user.
+    func hasRoom(in group: ConsumerKey, for user: String) -> Bool {
+        let total = (groups[group]?.count ?? 0) + (joining[group]?.total ?? 0)
+        let own = (groups[group]?.counts[user] ?? 0) + (joining[group]?[user] ?? 0)
+        let limit = ConsumerLimits.membersPerGroup
+        return total < limit + reserve(beyond: limit, forUserWith: own)
+    }
+
     /// Announces a member that is on this loop. Also called again when the member's permissions change.
-    mutating func announce(_ key: PresenceKey, user: String, state: [UInt8], _ turn: inout Turn) {
-        let since = announced[key] ?? turn.now.wall
-        if announced.updateValue(since, forKey: key) == nil { counts.add(to: key, user: user) }
+    mutating func announce(_ key: PresenceKey, in group: ConsumerKey, user: String, state: [UInt8], _ turn: inout Turn)
+    {
+        let since = announced[key]?.since ?? turn.now.wall
+        if announced.updateValue((group, since), forKey: key) == nil {
+            counts.add(to: key, user: user)
+            joining[group, default: AnnouncementCounts()].add(to: key, user: user)
+        }
         turn.emit(.announce([.set(key, PresenceEntry(user: user, since: since, state: state))]))
     }
 
     mutating func withdraw(_ key: PresenceKey, _ turn: inout Turn) {
         counts.remove(from: key)
-        if announced.removeValue(forKey: key) != nil { turn.emit(.announce([.remove(key)])) }
+        guard let group = announced.removeValue(forKey: key)?.group else { return }
+        endJoining(key, in: group)
+        turn.emit(.announce([.remove(key)]))
+    }
+
+    private mutating func endJoining(_ key: PresenceKey, in group: ConsumerKey) {
+        joining[group]?.remove(from: key)
+        if joining[group]?.total == 0 { joining[group] = nil }
     }
 
     /// Applies an announcement from any node. Returns the group that it has changed.
@@ -35,6 +58,7 @@ struct ConsumerGroups {
             groups[key]?.remove(name)
             return key
         }
+        endJoining(event.key, in: member.group)
         groupsOfMembers[name] = member.group
         groups[member.group, default: ConsumerGroup(member.group)].insert(member, named: name, &turn)
         return member.group
@@ -48,7 +72,7 @@ struct ConsumerGroups {
 struct ConsumerGroup {
     private let key: ConsumerKey
     private var members: [String: SharingMember] = [:]
-    private var counts = AnnouncementCounts<String>()
+    private(set) var counts = AnnouncementCounts<String>()
     /// Balances messages across the members. It prefers no node, so that members on all nodes get a share.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
@@ -69,11 +93,6 @@ struct ConsumerGroup {
     init(_ key: ConsumerKey) { self.key = key }
 
     var count: Int { members.count }
-
-    func hasRoom(for user: String) -> Bool {
-        let limit = ConsumerLimits.membersPerGroup
-        return count < limit + reserve(beyond: limit, forUserWith: counts[user])
-    }
 
     var oldestMember: SharingMember? { members.min { ($0.value.since, $0.key) < ($1.value.since, $1.key) }?.value }
 

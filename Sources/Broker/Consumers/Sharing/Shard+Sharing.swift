@@ -19,7 +19,12 @@ extension Shard {
         if let state = id.filter.exact.flatMap({ topics[$0] }), !state.isShareable {
             return .notSupported("topic \"\(state.name)\" cannot be shared: \"group\" works only with ordinary streams")
         }
-        guard sharing[member.group]?.hasRoom(for: member.principal.user) ?? true else {
+        return capacityRefusal(of: member)
+    }
+
+    /// Why the group or this loop has no room for another member; nil if both have.
+    private func capacityRefusal(of member: SharingMember) -> Refusal? {
+        guard sharing.hasRoom(in: member.group, for: member.principal.user) else {
             return .presenceLimit(ConsumerLimits.membersPerGroup)
         }
         return announcedCount(for: member.principal.user) < settings.presences
@@ -42,15 +47,24 @@ extension Shard {
         let known = consumer.subscriptions.memberships[id]
         let key = known ?? PresenceKey(.sharingConsumer, in: .consumers, connection: "\(session)/\(turn.nextNumber())")
         consumer.subscriptions.setMembership(key, of: id)
-        let state = member.encoded
         // These limits were checked at `subscribe`, but a resume or a new token can exceed them.
-        guard state.count <= ConsumerLimits.announcementBytes,
-            known != nil || announcedCount(for: member.principal.user) < settings.presences
-        else {
+        if !sharing.isAnnounced(key), let refusal = capacityRefusal(of: member) {
+            if known == nil { notify(consumer, .refused(refusal), &turn) }
+            return turn.schedule(.consumer(consumer.id, .rejoin), at: turn.now.monotonic + ConsumerLimits.rejoinDelay)
+        }
+        let state = member.encoded
+        guard state.count <= ConsumerLimits.announcementBytes else {
             notify(consumer, .refused(.presenceLimit(settings.presences)), &turn)
             return sharing.withdraw(key, &turn)
         }
-        sharing.announce(key, user: member.principal.user, state: state, &turn)
+        sharing.announce(key, in: member.group, user: member.principal.user, state: state, &turn)
+    }
+
+    /// Tries again to join the groups that were full when the consumer resumed.
+    mutating func rejoinGroups(_ consumer: Consumer, _ turn: inout Turn) {
+        for (id, key) in consumer.subscriptions.memberships where !sharing.isAnnounced(key) {
+            announceMembership(id, of: consumer, &turn)
+        }
     }
 
     /// Queues a message that a group has assigned to a member on this loop. If the member cannot take the message,
