@@ -12,6 +12,7 @@ from certificates import needs_openssl
 from cluster import LIMIT, Cluster, eventually
 from live import Refused, connect
 from mqtt import Client, Packets, seconds
+from pusher_clients import SUCCEEDED
 from test_tls import Secure
 from tokens import auth_flags, token
 from wire import Wire, masked
@@ -24,6 +25,7 @@ LARGE = "x" * 1_000_000
 def node(tmp_path):
     """A new node for each test, because reused memory would hide growth. All clients share one event loop."""
     configuration = 'loops: 1\nroles:\n  worker: {read: ["$schedules"], consume: ["$schedules"]}\n'
+    configuration += "pusher:\n  2: {key: shop, secret: secret}\n"
     with Cluster(1, *auth_flags(tmp_path, configuration), token=ROOT) as cluster:
         yield cluster[0]
 
@@ -274,3 +276,22 @@ def test_expired_retained_messages_are_deleted(node, connect_client, restarts):
             return admin.ask("get-row", topicName="$retained", key=topic)
 
     eventually("the expired rows are deleted", lambda: list(filter(has_row, lifetimes)) == ["forever", "long"])
+
+
+def test_a_congested_pusher_client_keeps_a_subscription_that_it_has_renewed(node, connect_client):
+    owner, topic = connect_client(node, ANN), "pusher/2/news"
+    owner.create(topic)
+    permission = owner.ask("get-topic-permission", topicName=topic)["permission"]
+    subscribe = {"event": "pusher:subscribe", "data": {"channel": "news"}}
+    with contextlib.closing(Wire(node, "/app/shop?protocol=7", buffer=65_536)) as wire:
+        events = (frame["event"] for frame in frames(wire))
+        send_together(wire, [subscribe])
+        assert SUCCEEDED in events
+        owner.ask_for(12, "publish", topicName=[topic] * 12, message=LARGE)
+        for mask in (127 << 7, permission):
+            owner.ask("set-topic-permission", topicName=topic, permission=mask)
+        send_together(wire, [subscribe])
+        eventually("the client has subscribed again", lambda: owner.ask("get-topic", topicName=topic)["subscribers"])
+        rest = (event for event in events if event != "new-message")
+        assert [next(rest), next(rest)] == ["pusher:subscription_error", SUCCEEDED]
+        assert owner.ask("get-topic", topicName=topic)["subscribers"] == 1

@@ -42,7 +42,12 @@ extension ClientConnection {
     func admit(_ notice: Notice, for session: ConnectionID) -> Bool {
         guard stage == .open else { return false }
         guard isCongested, let connection else { return true }
+        let mayResubscribe = session == connection && self is DuplexConnection
         switch notice {
+        case .gap where mayResubscribe, .subscriptionEnded where mayResubscribe:
+            // The dialect must learn of this now. Later, it would apply the notice to the client's next subscription.
+            // The frames that it writes still wait behind the backlog.
+            return true
         case .event, .gap, .cursor, .subscriptionEnded:
             guard backlog != nil || queuedBytes > Backlog.threshold else { return true }
             if backlog == nil { backlog = Backlog() }
