@@ -15,7 +15,7 @@ from mqtt import Client, Packets, seconds
 from pusher_clients import SUCCEEDED
 from test_tls import Secure
 from tokens import auth_flags, token
-from wire import Wire, masked
+from wire import Wire, masked, whole
 
 ANN, EVE, ROOT = token("ann", ["user"]), token("eve", ["user"]), token("root", ["admin"])
 LARGE = "x" * 1_000_000
@@ -295,3 +295,32 @@ def test_a_congested_pusher_client_keeps_a_subscription_that_it_has_renewed(node
         rest = (event for event in events if event != "new-message")
         assert [next(rest), next(rest)] == ["pusher:subscription_error", SUCCEEDED]
         assert owner.ask("get-topic", topicName=topic)["subscribers"] == 1
+
+
+def test_a_congested_client_gets_its_replies_before_it_is_moved(node, connect_client):
+    publisher = connect_client(node, ANN)
+    publisher.create("news")
+    publisher.create("orders")
+    publisher.subscribe("orders")
+    subscribe = {"topicName": "news", "filters": {"EventType": "new-message"}}
+    with contextlib.closing(Wire(node, buffer=65_536, token=EVE)) as wire:
+        wire.say("subscribe", **subscribe, id="first")
+        wire.answer("first")
+        publisher.ask_for(24, "publish", topicName=["news"] * 24, message=LARGE)
+        wire.say("publish", topicName="orders", message=1, ack="accepted", id="kept")
+        # The cursor in this reply would make the client skip the messages that are dropped.
+        wire.say("subscribe", **subscribe, id="dropped")
+        wire.say("publish", topicName="orders", message=2)
+        publisher.take(2)
+        assert node.call("POST", "/api/v1/cluster/drain?force=true&seconds=0")[0] == 200
+        publisher.expect_close()
+        data, place, received = bytearray(), 0, []
+        while not (frame := whole(data, place)) or frame[0] != 0x88:
+            if frame:
+                opcode, content, place = frame
+                received += [json.loads(content)] if opcode == 0x81 else []
+            else:
+                data += wire.socket.recv(MEBIBYTE) or pytest.fail("the close frame is missing")
+    offsets = [each["offset"] for each in received if each["type"] == "event"]
+    assert offsets == list(range(1, len(offsets) + 1)) and len(offsets) < 24
+    assert [each.get("id", each["type"]) for each in received[len(offsets) :]] == ["kept", "drain"]

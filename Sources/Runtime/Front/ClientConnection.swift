@@ -208,6 +208,7 @@ class ClientConnection: ChannelInboundHandler {
             stopReading()
             let deadline = loop.settings.clock().monotonic + Self.moveLimit
             wait(until: { [loop] in loop.pendingCount(of: $0) == 0 }, deadline: deadline) { [self] in
+                discardBacklog()
                 notify(.draining(retryAfter: delay, nodes: nodes))
                 close(code: 1012, "\(delay.milliseconds)")
             }

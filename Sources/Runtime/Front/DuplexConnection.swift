@@ -155,6 +155,7 @@ class DuplexConnection: ClientConnection {
 
     override func reply(_ reply: Reply, to reference: RequestReference) {
         releaseOutput()
+        if case .subscribed = reply { backlog?.stopKeepingReplies() }
         let opcode: Opcode = dialect.answersInBinary(reference) ? .binary : .text
         if let translator {
             for answer in translator.encode(reply, to: reference) { writeReply(frame(opcode, answer)) }
@@ -177,6 +178,7 @@ class DuplexConnection: ClientConnection {
     /// Writes a reply. If the client is congested, the bytes count towards `unreadReplyLimit`.
     func writeReply(_ bytes: ByteBuffer, frames: Int = 1) {
         write(bytes, frames: frames)
+        backlog?.markLastAsReply()
         if isCongested { countUnread(bytes.readableBytes) }
     }
 

@@ -18,16 +18,29 @@ final class Backlog {
     fileprivate enum Entry {
         case notice(Notice, session: ConnectionID)
         case bytes(ByteBuffer, frames: Int)
+        /// A reply that is sent even if the backlog is discarded.
+        case reply(ByteBuffer, frames: Int)
     }
 
     fileprivate var entries = Deque<Entry>()
     fileprivate var isScheduled = false
+    private var keepsReplies = true
     /// Whether the loop is writing out the backlog. Meanwhile, writes go to the socket instead of back into the
     /// backlog.
     fileprivate(set) var isWriting = false
 
     /// Adds encoded output to the end of the backlog, so that it does not overtake the waiting messages.
     func append(_ bytes: ByteBuffer, frames: Int) { entries.append(.bytes(bytes, frames: frames)) }
+
+    /// Marks the output that was just added as a reply.
+    func markLastAsReply() {
+        guard keepsReplies, !isWriting, case .bytes(let bytes, let frames) = entries.last else { return }
+        entries[entries.count - 1] = .reply(bytes, frames: frames)
+    }
+
+    /// Makes later replies depend on the waiting messages: if those are discarded, the replies are too. Call it before
+    /// a reply whose cursor can be past these messages.
+    func stopKeepingReplies() { keepsReplies = false }
 }
 
 extension ClientConnection {
@@ -70,12 +83,17 @@ extension ClientConnection {
         loop.pause.then { self.writeBacklog() }
     }
 
-    /// Drops the backlog, so that a closing connection can write its last frames. The client resumes from its cursor.
+    /// Drops the waiting messages and writes the waiting replies, so that a closing connection can write its last
+    /// frames. The client resumes from its cursor.
     func discardBacklog() {
-        guard backlog != nil, let connection else { return }
+        guard let backlog, let connection else { return }
         // Drop the frames of the shared batch too: they would move the cursor past the dropped messages.
+        backlog.isWriting = false
         loop.excludeFromBatch(connection)
-        backlog = nil
+        let entries = backlog.entries
+        // The empty backlog keeps the connection congested, so that no later message is delivered.
+        (backlog.entries, backlog.isWriting) = ([], true)
+        for case .reply(let bytes, let frames) in entries { enqueue(bytes, frames: frames) }
     }
 
     private func writeBacklog() {
@@ -87,7 +105,7 @@ extension ClientConnection {
             while stage == .open, loop.counters[.bytesSent] < end, let entry = backlog.entries.popFirst() {
                 switch entry {
                 case .notice(let notice, let session): loop.write(notice, to: session)
-                case .bytes(let bytes, let frames): enqueue(bytes, frames: frames)
+                case .bytes(let bytes, let frames), .reply(let bytes, let frames): enqueue(bytes, frames: frames)
                 }
             }
             backlog.isWriting = false
