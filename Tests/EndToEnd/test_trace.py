@@ -267,6 +267,7 @@ def test_roost_trace_prints_readable_text(cluster, connect_client, topic):
         roost(topic, "--explain", "cleo"), check=True, capture_output=True, text=True, timeout=LIMIT
     ).stdout
     assert "unsubscribed" in told and "it has not subscribed to the topic" in told
+    assert " nobody: " in subprocess.check_output(roost(topic, "--explain", "nobody"), text=True, timeout=LIMIT)
     cleo.subscribe(topic)
     with subprocess.Popen(roost(topic), stdout=subprocess.PIPE, text=True) as process:
         lines = iter(process.stdout.readline, "")

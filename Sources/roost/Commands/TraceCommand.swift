@@ -57,7 +57,7 @@ private func line(for event: JSONView, isFollowing: Bool) -> String? {
     let (type, topic, node) = (text("type"), text("topic"), text("node"))
     let (count, user) = (event["count"]?.unsigned ?? 0, text("user"))
     let location = [text("protocol"), text("connection"), node].filter { !$0.isEmpty }.joined(separator: " ")
-    let who = "\(user.isEmpty ? "an unnamed user" : user) (\(location))"
+    let who = (user.isEmpty ? "an unnamed user" : user) + (location.isEmpty ? "" : " (\(location))")
     var details = [text("reason")].filter { !$0.isEmpty }
     if let waiting = event["queuedBytes"]?.unsigned, waiting > 0 { details.append("\(waiting) bytes wait for it") }
     if !text("since").isEmpty { details.append("last heard from at \(text("since").dropFirst(11).prefix(8))") }
