@@ -494,3 +494,8 @@ async def test_a_client_loses_nothing_when_its_node_is_killed_under_load(nodes, 
         finally:
             nodes[0].start()
             await_links(nodes)
+
+
+def test_the_first_frame_may_have_64_kibibytes(nodes, raw, name):
+    assert raw(nodes[0]).ask("connect", token=signed(name), data="x" * 65_000)["client"]
+    assert raw(nodes[0]).ask("connect", token=signed(name), data="x" * 65_536) == 1009

@@ -1,12 +1,14 @@
 """Tests messages that are text or bytes, headers, and publishing to all but one connection."""
 
 import base64
+import contextlib
 import urllib.parse
 
 import pytest
 
 from cluster import Cluster, eventually
 from live import Refused
+from mqtt import Client
 
 CONTENTS = [
     {"data": base64.b64encode(bytes(range(256))).decode(), "encoding": "base64"},
@@ -47,6 +49,23 @@ def test_a_dead_letter_with_many_control_characters_reaches_other_nodes(three, t
     eventually("the dead letter arrives", lambda: three[1].call("GET", path)[1].get("data", {}).get("messages"))
     letter = connect_client(three[1]).history(f"$dead/{topic}")[0]["data"]
     assert (letter["encoding"], letter["data"]) == ("base64", data)
+
+
+def test_a_dead_letter_omits_content_that_is_too_large_and_is_not_retried(connect_client):
+    with Cluster(1, "--limits-message-bytes", "1500000") as cluster:
+        node = cluster[0]
+        with contextlib.closing(Client(node)) as publisher:
+            worker = connect_client(node, compression=None)
+            worker.create("jobs")
+            worker.subscribe("jobs", group="workers", ack=True, ackTimeout=100)
+            publisher.publish("jobs", b"\xff" * 1_400_000)
+            publisher.publish("jobs", b"2")
+        path = "/api/v1/topics/%24dead%2Fjobs"
+        eventually("both jobs have failed", lambda: node.call("GET", path)[1].get("data", {}).get("messages") == 2)
+        letters = {each["data"]["offset"]: each["data"] for each in worker.history("$dead/jobs")}
+        assert letters[1]["omitted"] is True and "data" not in letters[1]
+        assert node.call("POST", "/api/v1/dead-letters/jobs")[0] == 200
+        assert [each["data"] for each in worker.history("jobs")[1:]] == [2, 2]
 
 
 def test_an_excluded_connection_misses_only_that_message(three, topic, connect_client):
