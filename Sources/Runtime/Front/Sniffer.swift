@@ -79,7 +79,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
             isDecided = true
             timer?.cancel()
             let lines = loop.settings.headFieldLimit
-            guard head.fields.fields.count <= lines else { return refuseHead("\(lines) header lines", context) }
+            guard head.fields.count <= lines else { return refuseHead("\(lines) header lines", context) }
             decide(head, consumed, context)
         } catch {
             isDecided = true

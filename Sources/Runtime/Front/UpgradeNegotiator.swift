@@ -42,7 +42,7 @@ struct UpgradeNegotiator {
             guard head.method == "GET", let open = DialectTable.stream(forPath: path) else { return nil }
             return UpgradeRequest(head: head, endpoint: .stream(open))
         }
-        let query = String(head.target.drop { $0 != "?" }.dropFirst())
+        let query = head.query
         guard
             let endpoint = DialectTable.endpoint(atPath: path, query: query, testEndpoints: loop.settings.testEndpoints)
         else {

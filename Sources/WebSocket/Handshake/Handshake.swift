@@ -20,7 +20,10 @@ package enum Handshake {
         _ head: RequestHead, subprotocols: [String] = [], compresses: Bool = false
     ) -> Result<Acceptance, HandshakeRefusal> {
         if let refusal = refusal(of: head) { return .failure(refusal) }
-        guard let key = head.fields["Sec-WebSocket-Key"] else { return .failure(.keyInvalid) }
+        guard let key = head.fields.only("Sec-WebSocket-Key"), HandshakeKey.isValid(key) else {
+            return .failure(.keyInvalid)
+        }
+        guard !head.announcesBody else { return .failure(.bodyUnexpected) }
         let offers: [ExtensionOffer]
         do throws(ExtensionOffer.Malformed) {
             offers = try ExtensionOffer.parse(head.fields.all("Sec-WebSocket-Extensions"))
@@ -29,28 +32,27 @@ package enum Handshake {
         }
         let deflate = compresses ? DeflateAgreement.first(of: offers) : nil
         let agreed = head.fields.list("Sec-WebSocket-Protocol").first(where: subprotocols.contains)
-        var lines = [
-            "HTTP/1.1 101 Switching Protocols", "Upgrade: websocket", "Connection: Upgrade",
-            "Sec-WebSocket-Accept: \(HandshakeKey.accept(key))",
-        ]
-        if let agreed { lines.append("Sec-WebSocket-Protocol: \(agreed)") }
-        if let deflate { lines.append("Sec-WebSocket-Extensions: \(deflate.response)") }
-        let response = Array((lines.joined(separator: "\r\n") + "\r\n\r\n").utf8)
+        var response: [UInt8] = []
+        response.reserveCapacity(256)
+        response += responseStart
+        response += HandshakeKey.accept(key).utf8
+        if let agreed { response += "\r\nSec-WebSocket-Protocol: \(agreed)".utf8 }
+        if let deflate { response += "\r\nSec-WebSocket-Extensions: \(deflate.response)".utf8 }
+        response += "\r\n\r\n".utf8
         return .success(Acceptance(response: response, subprotocol: agreed, deflate: deflate))
     }
+
+    private static let responseStart = Array(
+        "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: ".utf8)
 
     private static func refusal(of head: RequestHead) -> HandshakeRefusal? {
         let fields = head.fields
         guard head.method == "GET" else { return .methodNotGet }
         guard head.version == "HTTP/1.1" else { return .versionTooOld }
-        guard fields.all("Host").count == 1 else { return .hostMissing }
+        guard fields.count(of: "Host") == 1 else { return .hostMissing }
         guard head.asksForWebSocket else { return .upgradeMissing }
         guard fields.list("Connection", contains: "Upgrade") else { return .connectionMissing }
-        guard fields.all("Sec-WebSocket-Version") == ["13"] else { return .protocolVersionUnsupported }
-        let keys = fields.all("Sec-WebSocket-Key")
-        guard keys.count == 1, HandshakeKey.isValid(keys[0]) else { return .keyInvalid }
-        let lengths = fields.all("Content-Length")
-        guard fields["Transfer-Encoding"] == nil, lengths.allSatisfy({ $0 == "0" }) else { return .bodyUnexpected }
+        guard fields.only("Sec-WebSocket-Version") == "13" else { return .protocolVersionUnsupported }
         return nil
     }
 }

@@ -13,21 +13,31 @@ struct HeadLines {
             guard bytes.count < limit else { throw .tooLarge(limit: limit) }
             return nil
         }
-        var lines: [Slice<UnsafeRawBufferPointer>] = []
-        var start = 0
-        for position in 0..<count - 2 where bytes[position] == 0x0D && bytes[position + 1] == 0x0A {
-            lines.append(bytes[start..<position])
-            start = position + 2
+        // A carriage return is valid only at the end of a line. The head ends with an empty line, so every search
+        // for one succeeds.
+        func line(at start: Int) -> Slice<UnsafeRawBufferPointer>? {
+            var end = start
+            while bytes[end] != 0x0D { end += 1 }
+            return bytes[end + 1] == 0x0A ? bytes[start..<end] : nil
         }
-        guard let first = lines.first, first.allSatisfy({ (0x20...0x7E).contains($0) }) else { throw .startLineInvalid }
+        guard let first = line(at: 0), first.allSatisfy({ (0x20...0x7E).contains($0) }) else { throw .startLineInvalid }
         var fields: [HeaderFields.Field] = []
-        for (index, line) in lines.enumerated().dropFirst() {
-            guard let field = field(line) else { throw .fieldInvalid(line: index) }
+        fields.reserveCapacity(usualFieldCount)
+        var start = first.endIndex + 2
+        while start < count - 2 {
+            guard let line = line(at: start), let field = field(line) else {
+                throw .fieldInvalid(line: fields.count + 1)
+            }
             fields.append(field)
+            start = line.endIndex + 2
         }
         return HeadLines(
-            start: String(decoding: first, as: UTF8.self), fields: HeaderFields(fields: fields), count: count)
+            start: String(decoding: UnsafeRawBufferPointer(rebasing: first), as: UTF8.self),
+            fields: HeaderFields(fields, in: Array(UnsafeRawBufferPointer(rebasing: bytes[..<count]))), count: count)
     }
+
+    /// Browsers send about this many headers.
+    private static let usualFieldCount = 16
 
     /// Returns the end of the head, or `nil` if it is not within the limit.
     private static func end(_ bytes: UnsafeRawBufferPointer, limit: Int) -> Int? {
@@ -59,9 +69,8 @@ struct HeadLines {
         let name = line[..<colon]
         let value = trimmed(line[line.index(after: colon)...])
         guard !name.isEmpty, name.allSatisfy(isToken), value.allSatisfy(isFieldContent) else { return nil }
-        guard !hasLongNonASCIIRun(value) else { return nil }
-        return HeaderFields.Field(
-            name: String(decoding: name, as: UTF8.self), value: String(decoding: value, as: UTF8.self))
+        guard value.count <= nonASCIILimit || !hasLongNonASCIIRun(value) else { return nil }
+        return HeaderFields.Field(name: name.indices, value: value.indices)
     }
 }
 

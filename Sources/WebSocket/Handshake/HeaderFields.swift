@@ -1,45 +1,82 @@
-/// The headers of an HTTP/1 message, in order.
+/// The headers of an HTTP/1 message, in order. Names are compared ignoring case.
+///
+/// Browsers send many headers that nobody reads. So a value becomes a string only when a caller asks for it.
 package struct HeaderFields: Equatable, Sendable {
-    /// One header.
-    package struct Field: Equatable, Sendable {
-        /// The name as it was sent. Names are compared ignoring case.
-        package let name: String
+    /// The position of one header in the head.
+    struct Field: Equatable {
+        let name: Range<Int>
         /// The value without surrounding whitespace.
-        package let value: String
+        let value: Range<Int>
     }
 
-    /// All headers, in order.
-    package let fields: [Field]
+    private let head: [UInt8]
+    private let fields: [Field]
+
+    init(_ fields: [Field], in head: [UInt8]) {
+        self.fields = fields
+        self.head = head
+    }
+
+    /// The number of headers.
+    package var count: Int { fields.count }
+
+    /// Returns the number of headers with this name.
+    func count(of name: StaticString) -> Int { fields.count { matches($0.name, name) } }
 
     /// Returns the value of the first header with this name, or `nil` if there is none.
-    package subscript(name: String) -> String? { fields.first { isEqualIgnoringCase($0.name, name) }?.value }
+    package subscript(name: StaticString) -> String? { fields.first { matches($0.name, name) }.map { text($0.value) } }
+
+    /// Returns the value of the header with this name, or `nil` if there is not exactly one.
+    func only(_ name: StaticString) -> String? { count(of: name) == 1 ? self[name] : nil }
 
     /// Returns the values of all headers with this name.
-    package func all(_ name: String) -> [String] {
-        fields.filter { isEqualIgnoringCase($0.name, name) }.map(\.value)
+    package func all(_ name: StaticString) -> [String] {
+        fields.compactMap { matches($0.name, name) ? text($0.value) : nil }
     }
 
     /// Returns the items of a comma-separated list, which may span several headers (RFC 9110 §5.6.1). Empty items are
     /// left out.
-    package func list(_ name: String) -> [String] {
-        all(name).flatMap { $0.utf8.split(separator: UInt8(ascii: ",")) }
-            .map { trimmed($0) }.filter { !$0.isEmpty }.map { String($0) ?? "" }
+    package func list(_ name: StaticString) -> [String] {
+        fields.filter { matches($0.name, name) }.flatMap(items).map(text)
     }
 
     /// Whether a list such as `Connection: keep-alive, Upgrade` contains `token`, ignoring case.
-    package func list(_ name: String, contains token: String) -> Bool {
-        if let first = self[name], isEqualIgnoringCase(first, token) { return true }
-        return list(name).contains { isEqualIgnoringCase($0, token) }
+    package func list(_ name: StaticString, contains token: StaticString) -> Bool {
+        for field in fields where matches(field.name, name) {
+            if matches(field.value, token) || items(of: field).contains(where: { matches($0, token) }) { return true }
+        }
+        return false
+    }
+
+    /// Returns the lines of all headers except those with this name. Each line ends with CRLF.
+    func lines(without name: StaticString) -> String {
+        fields.filter { !matches($0.name, name) }.map { "\(text($0.name)): \(text($0.value))\r\n" }.joined()
+    }
+
+    private func items(of field: Field) -> [Range<Int>] {
+        head[field.value].split(separator: UInt8(ascii: ",")).map { trimmed($0).indices }.filter { !$0.isEmpty }
+    }
+
+    private func text(_ range: Range<Int>) -> String {
+        head.withUnsafeBufferPointer { String(decoding: UnsafeBufferPointer(rebasing: $0[range]), as: UTF8.self) }
+    }
+
+    @inline(__always)
+    private func matches(_ range: Range<Int>, _ word: StaticString) -> Bool {
+        guard range.count == word.utf8CodeUnitCount else { return false }
+        let letters = word.utf8Start
+        return range.allSatisfy { lowercased(head[$0]) == lowercased(letters[$0 - range.lowerBound]) }
     }
 }
+
+private func lowercased(_ byte: UInt8) -> UInt8 { (0x41...0x5A).contains(byte) ? byte | 0x20 : byte }
 
 func isDigit(_ byte: UInt8) -> Bool { (0x30...0x39).contains(byte) }
 
 /// Whether two names are equal, ignoring the case of ASCII letters.
 func isEqualIgnoringCase(_ left: String, _ right: String) -> Bool {
-    func lowered(_ byte: UInt8) -> UInt8 { (0x41...0x5A).contains(byte) ? byte | 0x20 : byte }
     guard left.utf8.count == right.utf8.count else { return false }
-    return left.utf8.elementsEqual(right.utf8) { lowered($0) == lowered($1) }
+    return left.utf8.elementsEqual(right.utf8) { lowercased($0) == lowercased($1) }
 }
 
 /// Removes leading and trailing spaces and tabs.

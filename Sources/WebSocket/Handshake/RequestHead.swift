@@ -20,11 +20,20 @@ package struct RequestHead: Equatable, Sendable {
         _ bytes: UnsafeRawBufferPointer, limit: Int = defaultLimit
     ) throws(HeadError) -> (head: RequestHead, consumed: Int)? {
         guard let lines = try HeadLines.parse(bytes, limit: limit) else { return nil }
-        let words = lines.start.split(separator: " ", omittingEmptySubsequences: false).map(String.init)
-        guard words.count == 3, !words[0].isEmpty, words[0].utf8.allSatisfy(isToken), !words[1].isEmpty,
-            words[2] == "HTTP/1.1" || words[2] == "HTTP/1.0"
-        else { throw .startLineInvalid }
-        let head = RequestHead(method: words[0], target: words[1], version: words[2], fields: lines.fields)
+        var start = lines.start
+        let head = start.withUTF8 { line -> RequestHead? in
+            let space = UInt8(ascii: " ")
+            guard let first = line.firstIndex(of: space), let second = line[(first + 1)...].firstIndex(of: space),
+                first > 0, second > first + 1, line[..<first].allSatisfy(isToken)
+            else { return nil }
+            func word(_ range: Range<Int>) -> String {
+                String(decoding: UnsafeBufferPointer(rebasing: line[range]), as: UTF8.self)
+            }
+            return RequestHead(
+                method: word(0..<first), target: word(first + 1..<second), version: word(second + 1..<line.count),
+                fields: lines.fields)
+        }
+        guard let head, head.version == "HTTP/1.1" || head.version == "HTTP/1.0" else { throw .startLineInvalid }
         return (head, lines.count)
     }
 
@@ -50,18 +59,22 @@ package struct RequestHead: Equatable, Sendable {
     /// The head without its `Upgrade` headers, which a server may ignore (RFC 9110 §7.8). `nil` if it has none.
     package var bytesWithoutUpgrade: [UInt8]? {
         guard fields["Upgrade"] != nil else { return nil }
-        var text = "\(method) \(target) \(version)\r\n"
-        for field in fields.fields where !isEqualIgnoringCase(field.name, "Upgrade") {
-            text += "\(field.name): \(field.value)\r\n"
-        }
-        return Array((text + "\r\n").utf8)
+        return Array("\(method) \(target) \(version)\r\n\(fields.lines(without: "Upgrade"))\r\n".utf8)
     }
 
     /// The path as it was sent, without the query.
-    package var path: String { String(target.prefix { $0 != "?" }) }
+    package var path: String { queryMark.map { String(target[..<$0]) } ?? target }
+
+    /// The query as it was sent, without `?`; empty if there is none.
+    package var query: String { queryMark.map { String(target[$0...].dropFirst()) } ?? "" }
+
+    private var queryMark: String.Index? { target.utf8.firstIndex(of: UInt8(ascii: "?")) }
 
     /// The percent-decoded path; `nil` if it is malformed or not UTF-8.
-    package var decodedPath: String? { percentDecoded(path.utf8, plusIsSpace: false) }
+    package var decodedPath: String? {
+        let path = path
+        return path.utf8.contains(UInt8(ascii: "%")) ? percentDecoded(path.utf8, plusIsSpace: false) : path
+    }
 
     /// Returns the decoded value of the first query parameter with this name, or `nil` if there is none. The value of a
     /// parameter without `=` is empty.
@@ -69,7 +82,7 @@ package struct RequestHead: Equatable, Sendable {
     /// A malformed value is returned undecoded, so that the caller refuses it instead of treating the parameter as
     /// missing.
     package func queryItem(_ name: String) -> String? {
-        guard let mark = target.utf8.firstIndex(of: UInt8(ascii: "?")) else { return nil }
+        guard let mark = queryMark else { return nil }
         for item in target.utf8[target.utf8.index(after: mark)...].split(separator: UInt8(ascii: "&")) {
             let key = item.prefix { $0 != UInt8(ascii: "=") }
             guard percentDecoded(key, plusIsSpace: true) == name else { continue }
