@@ -83,6 +83,21 @@ extension JSONView {
         }
     }
 
+    /// Like ``fields(_:)`` for a single key, but allocates no memory.
+    package func field(_ name: StaticString) throws(JSONError) -> JSONView? {
+        try requireObject()
+        return try walk { (walker) throws(JSONError) -> JSONView? in
+            var found: JSONView?
+            walker.enter()
+            while let member = walker.nextMember() {
+                guard name.withUTF8Buffer({ matches(member, $0, in: walker.base) }) else { continue }
+                guard found == nil else { throw .duplicateKey("\(name)", offset: member.key.lowerBound - 1) }
+                found = part(member.value)
+            }
+            return found
+        }
+    }
+
     /// The members of an object, with the bytes of their unescaped keys and the position of each key.
     ///
     /// The keys are bytes because Swift treats canonically equivalent strings as equal, whereas JSON treats them as

@@ -8,8 +8,12 @@ struct LiveAttributes {
 
     /// Returns an attribute's value. `null` counts as missing.
     func value(_ name: StaticString) throws(Refusal) -> JSONView? {
-        guard let value = try LiveFields(view, name)[0], !value.isNull else { return nil }
-        return value
+        do throws(JSONError) {
+            guard let value = try view.field(name), !value.isNull else { return nil }
+            return value
+        } catch {
+            throw .invalidMessage(error.description)
+        }
     }
 
     func string(_ name: StaticString) throws(Refusal) -> String? { try string(try value(name), named: name) }
