@@ -6,6 +6,9 @@ import Model
 ///
 /// Most protocols translate one to one (a message to requests, a reply to text) and conform to ``TranslatingDialect``.
 package protocol Dialect: AnyObject {
+    /// The protocol's name in lists of connections and in traces.
+    static var name: String { get }
+
     /// How this conversation encodes events. Conversations with equal encodings receive the same bytes, which are
     /// encoded once. A branch's events are encoded by its ``BranchForm`` instead.
     var encoding: EventEncoding { get }
@@ -71,11 +74,7 @@ package protocol Dialect: AnyObject {
 }
 
 extension Dialect {
-    /// The protocol's name in lists of connections and in traces: the type's name without `Conversation`.
-    package var name: String {
-        let type = String(describing: Self.self)
-        return type.hasSuffix("Conversation") ? String(type.dropLast("Conversation".count)) : type
-    }
+    package var name: String { Self.name }
 
     package var messageLimit: Int? { nil }
 

@@ -6,6 +6,8 @@ import Broker
 /// whole message. The reply returns that id, which the conversation sends to the client. Echoes keep their order and
 /// their type (text or binary).
 package final class EchoConversation: TranslatingDialect {
+    package static let name = "Echo"
+
     /// The size limit of a message: 16 MiB, the largest that Autobahn's fuzzing client sends.
     package static let messageLimit = 16 << 20
 

@@ -15,6 +15,8 @@ import Model
 /// - Lost messages are reported by a `next` with the error `GAP`. The subscription continues.
 /// - Warnings about an expiring token or an exceeded rate limit are in the `payload` of a `ping`.
 package final class GraphQLConversation: Dialect {
+    package static let name = "GraphQL"
+
     package static let subprotocol = "graphql-transport-ws"
     /// How long a client may take to send `connection_init`: 3 s.
     package static let initialisationLimit: Duration = .seconds(3)

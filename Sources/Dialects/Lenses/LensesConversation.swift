@@ -16,6 +16,8 @@ import Model
 /// - `BADRECORD` is never sent, because all messages are valid JSON.
 /// - `SHOW TABLES` and `DESCRIBE TABLE` return the columns that Lenses' JDBC driver reads.
 package final class LensesConversation: TranslatingDialect {
+    package static let name = "Lenses"
+
     /// How long a query may be silent before the server sends a heartbeat.
     private static let heartbeat: Duration = .seconds(10)
     /// The minimum interval between `STATS` messages, in milliseconds.

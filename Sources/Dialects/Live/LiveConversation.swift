@@ -17,6 +17,8 @@ import Model
 ///   response for each topic.
 /// - An anonymous user's name is `""`.
 package final class LiveConversation: TranslatingDialect {
+    package static let name = "Live"
+
     /// How events are encoded. A client chooses with the query parameter `encoding`.
     package enum Variant: String, Sendable {
         /// The message as the publisher sent it.

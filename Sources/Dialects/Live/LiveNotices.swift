@@ -10,20 +10,20 @@ enum LiveNotices {
         authenticateWithin limit: Duration?,
         _ variant: LiveConversation.Variant
     ) -> [UInt8] {
-        var data = JSONWriter()
+        var data = JSONWriter(reservingCapacity: 256)
         data.beginObject()
         write(principal, to: &data)
-        for (key, value) in [("sessionId", session), ("node", node.name), ("cluster", node.cluster)] {
-            data.key(key)
-            data.string(value)
-        }
+        data.verbatim(#","sessionId":"#)
+        data.string(session)
+        data.verbatim(#","node":"#)
+        data.string(node.name)
+        data.verbatim(#","cluster":"#)
+        data.string(node.cluster)
         if let limits = node.limits {
-            data.key("limits")
-            data.beginObject()
-            for (key, value) in [("messageBytes", limits.messageBytes), ("subscriptions", limits.subscriptions)] {
-                data.key(key)
-                data.integer(Int64(value))
-            }
+            data.verbatim(#","limits":{"messageBytes":"#)
+            data.integer(Int64(limits.messageBytes))
+            data.verbatim(#","subscriptions":"#)
+            data.integer(Int64(limits.subscriptions))
             data.endObject()
         }
         if let limit {
@@ -31,15 +31,14 @@ enum LiveNotices {
             data.integer(limit.milliseconds)
         }
         data.endObject()
-        return frame("session") { writer in
-            writer.key("status")
-            writer.string("open")
-            writer.key("data")
-            switch variant {
-            case .plain, .compact: writer.raw(data.bytes)
-            case .base64: writer.string(base64Encode(data.bytes))
-            }
+        var writer = JSONWriter(reservingCapacity: data.bytes.count + 64)
+        writer.beginObject(verbatim: #"{"type":"session","status":"open","data":"#)
+        switch variant {
+        case .plain, .compact: writer.raw(data.bytes)
+        case .base64: writer.string(base64Encode(data.bytes))
         }
+        writer.endObject()
+        return writer.bytes
     }
 
     static func text(_ notice: Notice, _ variant: LiveConversation.Variant) -> [UInt8]? {

@@ -6,6 +6,8 @@ import Model
 /// This type handles the start and the end of the connection, and decides when the next packet is read. ``MQTTSession``
 /// does the rest.
 package final class MQTTConversation: Dialect {
+    package static let name = "MQTT"
+
     static let subprotocols = ["mqtt", "mqttv3.1"]
     /// Input is buffered while an earlier packet waits for its answer. The node stops reading from the client while the
     /// buffer exceeds this many bytes.

@@ -19,6 +19,8 @@ import Model
 /// - Errors start with NewLoom's text, followed by the reason.
 /// - A client with an invalid token is accepted, receives a `connection_error`, and is disconnected (1008).
 package final class NewLoomConversation: TranslatingDialect {
+    package static let name = "NewLoom"
+
     package enum Endpoint: Sendable {
         case chat
         case streams

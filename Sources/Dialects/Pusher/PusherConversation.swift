@@ -5,6 +5,8 @@ import Model
 ///
 /// The key is public. A client without a signature can only listen to the public channels of its app.
 package final class PusherConversation: Dialect {
+    package static let name = "Pusher"
+
     private let apps: PusherApps
     private let clock: @Sendable () -> WallTime
     /// The app for the key in the URL; nil if the key is unknown.

@@ -15,6 +15,8 @@ import Model
 /// - To end a subscription without an id, `unsubscribe` names the same topics.
 /// - A `subscribe` with an id that is in use is refused.
 package final class RustyDBConversation: Dialect {
+    package static let name = "RustyDB"
+
     /// What the endpoint subscribes every client to.
     package enum Presubscription: Sendable {
         case nothing

@@ -8,6 +8,8 @@ import Model
 /// resume from that position on any node, a client passes the token as `resume_token` in the URL. Without a token, the
 /// client receives only new changes. The client can send only `ping`.
 package final class RustyDBWatchConversation: Dialect {
+    package static let name = "RustyDBWatch"
+
     /// Each connection has its own resume tokens, so events are encoded separately for each connection.
     package let encoding = EventEncoding.none
 

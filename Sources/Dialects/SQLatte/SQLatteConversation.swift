@@ -18,6 +18,8 @@ import Model
 /// - `query_completed` reports only this connection's queries. Lost messages are reported with `gap`.
 /// - A `batch` contains messages, either as objects or as JSON strings. Each message is answered separately.
 package final class SQLatteConversation: Dialect {
+    package static let name = "SQLatte"
+
     package let encoding = SQLatteEvents.encoding
 
     private let clock: @Sendable () -> WallTime

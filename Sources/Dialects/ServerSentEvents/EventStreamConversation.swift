@@ -19,6 +19,8 @@ import Model
 /// error as in the REST API. If only some fail, the stream opens and reports each failure as an `error` event with its
 /// `topic`. Line breaks in messages arrive as `\n`.
 package final class EventStreamConversation: StreamDialect, TranslatingDialect {
+    package static let name = "EventStream"
+
     package static let contentType = "text/event-stream"
     /// The maximum number of topics and wildcards in a URL.
     static let topicLimit = 100

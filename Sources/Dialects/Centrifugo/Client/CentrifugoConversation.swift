@@ -5,7 +5,7 @@ import Model
 /// `/connection/uni_sse`. See the page "Moving from Centrifugo".
 package final class CentrifugoConversation: Dialect {
     package static let subprotocols = ["centrifuge-json", "centrifuge-protobuf"]
-    static let name = "Centrifugo"
+    package static let name = "Centrifugo"
 
     private let clock: @Sendable () -> WallTime
     private var identity: CentrifugoIdentity
