@@ -9,7 +9,10 @@ struct SessionWildcards {
     /// The maximum number of different shapes.
     static let shapeLimit = 64
 
-    private var filters = FilterTree<Void>()
+    /// Copying an empty tree is much faster than creating one, and every session needs one.
+    private static let noFilters = FilterTree<Void>()
+
+    private var filters = noFilters
     /// The number of filters with each shape.
     private var shapes: [String: Int] = [:]
 

@@ -15,6 +15,30 @@ extension Shard {
         if let refusal = joinRefusal(task, sessionIndex, at: turn.now.monotonic) { return abandon(id, refusal, &turn) }
         removeTask(id, &turn)
         sessions[sessionIndex].completeDeferredReply()
+        activate(task, in: topic, sessionIndex, &turn)
+    }
+
+    /// Makes a subscription live without storing its task, if it has nothing to wait for. Most subscriptions are of
+    /// this kind.
+    ///
+    /// - Returns: false if the subscription needs the full setup, which also reports any refusal.
+    mutating func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
+        // Delivering the pending records can end an earlier subscription. Only a stored task then keeps the grant.
+        guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
+            !topicWork.isBusy(with: task.connection)
+        else { return false }
+        deliverThroughHeads(of: [name], &turn)
+        guard let topic = topics.index(of: name), activationRefusal(task, sessionIndex, topic) == nil else {
+            return false
+        }
+        activate(task, in: topic, sessionIndex, &turn)
+        return true
+    }
+
+    private mutating func activate(
+        _ task: SubscribeTask, in topic: TopicIndex, _ sessionIndex: SessionIndex, _ turn: inout Turn
+    ) {
+        let name = topics[topic].name
         let before = register(task, sessionIndex, &turn)
         // The topic may have changed from disk to memory since the client subscribed.
         holdInterest(of: sessionIndex, inMemoryTopic: topic, &turn)

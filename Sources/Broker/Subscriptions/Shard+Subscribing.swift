@@ -42,11 +42,13 @@ extension Shard {
             if let refusal = identityRefusal(channel.identity) { throw refusal }
             selector = try wanted.get()
             if let refusal = selectorRefusal(selector, sessionIndex) { throw refusal }
-            let announced = announcedCount(for: sessions[sessionIndex].principal.user)
-            if let refusal = presence.refusal(of: filter, command.presence, connection, announced: announced) {
-                throw refusal
+            if command.presence != .none {
+                let announced = announcedCount(for: sessions[sessionIndex].principal.user)
+                if let refusal = presence.refusal(of: filter, command.presence, connection, announced: announced) {
+                    throw refusal
+                }
             }
-            if let refusal = groupRefusal(filter, command, sessionIndex) { throw refusal }
+            if command.group != nil, let refusal = groupRefusal(filter, command, sessionIndex) { throw refusal }
             if command.responds, let refusal = respondRefusal(filter, sessionIndex) { throw refusal }
             if let refusal = cursorsRefusal(adding: entries, sessionIndex) { throw refusal }
             if filter.exact == nil || command.filters.count > 1 { try since?.checkForSeveralTopics() }
@@ -61,21 +63,15 @@ extension Shard {
             entryCount: entries,
             snapshot: command.snapshot, presence: command.presence, responds: command.responds, group: command.group,
             holdsInterest: needsInterest, channel: channel, isAnnounced: !command.responds && command.group == nil)
+        let id = turn.nextNumber()
+        if needsInterest { task.interest = interests.hold(filter, &turn) }
+        if activateAtOnce(task, sessionIndex, &turn) { return }
         sessions[sessionIndex].deferReply()
         sessions[sessionIndex].pendingCursorEntries += task.entryCount
-        let id = turn.nextNumber()
         sessions[sessionIndex].tasks[filter, default: []].insert(id)
         task.selector = sessions[sessions.root(of: sessionIndex)].selectors.retain(selector)
-        if needsInterest {
-            task.interest = interests.hold(filter, &turn)
-            tasks[id] = task
-            if let interest = task.interest {
-                interests.wait(id, for: interest)
-                return
-            }
-        } else {
-            tasks[id] = task
-        }
+        tasks[id] = task
+        if let interest = task.interest { return interests.wait(id, for: interest) }
         continueSubscribing(id, &turn)
     }
 
@@ -156,6 +152,8 @@ extension Shard {
             if sessions[sessionIndex].tasks[task.filter]?.isEmpty == true {
                 sessions[sessionIndex].tasks[task.filter] = nil
             }
+            // An empty dictionary keeps its storage, and most sessions never subscribe again.
+            if sessions[sessionIndex].tasks.isEmpty { sessions[sessionIndex].tasks = [:] }
             sessions[sessionIndex].pendingCursorEntries -= task.entryCount
             sessions[sessions.root(of: sessionIndex)].selectors.release(task.selector)
         }
@@ -270,12 +268,17 @@ extension Shard {
         _ names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> [TopicIndex] {
         let names = names.filter { readable($0, sessionIndex) != nil }
+        deliverThroughHeads(of: names, &turn)
+        return names.compactMap { readable($0, sessionIndex) }
+    }
+
+    /// Like ``advanceToHeads(_:_:_:)``, but leaves the permission checks to the caller.
+    mutating func deliverThroughHeads(of names: [TopicName], _ turn: inout Turn) {
         let moment = ledger.heads(of: names)
         deliver(moment.batch, &turn)
         topics.deliveredThrough = max(topics.deliveredThrough, moment.sequence)
-        return zip(names, moment.heads).compactMap { name, heads in
+        for (name, heads) in zip(names, moment.heads) {
             if let topic = topics.index(of: name) { raiseHeads(heads, topic) }
-            return readable(name, sessionIndex)
         }
     }
 
@@ -354,8 +357,10 @@ extension Shard {
     /// Returns the selectors that decide which of a topic's messages a session receives. nil means all messages, an
     /// empty array means none.
     func selectors(_ sessionIndex: SessionIndex, _ topic: TopicName) -> [Selector]? {
-        var selectors: [Selector] = []
-        for filter in [TopicFilter(topic)] + wildcards(sessionIndex, matching: topic) {
+        let named = sessions[sessionIndex].subscriptions[TopicFilter(topic)]?.selector
+        if named?.isUnconditional == true { return nil }
+        var selectors = named.map { [$0] } ?? []
+        for filter in wildcards(sessionIndex, matching: topic) {
             guard let selector = sessions[sessionIndex].subscriptions[filter]?.selector else { continue }
             if selector.isUnconditional { return nil }
             selectors.append(selector)

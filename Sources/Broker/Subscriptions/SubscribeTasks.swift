@@ -48,6 +48,9 @@ package struct SubscribeTask {
     /// members.
     var waitsForTopic: Bool { channel.waitsForTopic && !responds && group == nil }
 
+    /// Whether the subscription needs neither a start position from the log nor a confirmation from other nodes.
+    var needsNoSetup: Bool { since == nil && snapshot != true && interest == nil && !responds && group == nil }
+
     /// The start position that was found for a topic; nil if the topic was created later.
     func resolvedPage(of topic: TopicDefinition) -> TopicPage? {
         guard let found = resolved[topic.name], found.generation == topic.generation else { return nil }
