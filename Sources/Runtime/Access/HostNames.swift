@@ -34,6 +34,7 @@ package struct HostNames: Sendable {
     /// Extracts the host from `HOST`, `HOST:PORT` or `SCHEME://HOST:PORT`. The result is in lower case, without
     /// brackets or a trailing dot.
     private static func canonical(_ authority: String) -> String {
+        if let host = plainHost(of: authority) { return host }
         var host = authority.lowercased()[...]
         if host.utf8.contains(UInt8(ascii: "/")), let scheme = host.range(of: "://") {
             host = host[scheme.upperBound...]
@@ -47,5 +48,24 @@ package struct HostNames: Sendable {
             host = host[..<colon]
         }
         return String(host.hasSuffix(".") ? host.dropLast() : host)
+    }
+
+    /// A fast path for `HOST` and `HOST:PORT` where the host is canonical already, as in nearly all requests. Returns
+    /// nil for anything else.
+    private static func plainHost(of authority: String) -> String? {
+        func isDigit(_ byte: UInt8) -> Bool { ("0"..."9").contains(Unicode.Scalar(byte)) }
+        func isPlain(_ byte: UInt8) -> Bool {
+            switch Unicode.Scalar(byte) {
+            case "a"..."z", "0"..."9", ".", "-": true
+            default: false
+            }
+        }
+        var authority = authority
+        return authority.withUTF8 { bytes in
+            let host = bytes.prefix { $0 != UInt8(ascii: ":") }
+            let port = bytes[host.endIndex...].dropFirst()
+            guard host.allSatisfy(isPlain), host.last != UInt8(ascii: "."), port.allSatisfy(isDigit) else { return nil }
+            return String(decoding: UnsafeBufferPointer(rebasing: host), as: UTF8.self)
+        }
     }
 }

@@ -42,7 +42,9 @@ final class AdmissionControl: Sendable {
     func admit(
         forwardedFor lines: [String], on channel: any Channel
     ) -> (reason: UpgradeRefusalReason, retryAfter: Duration)? {
-        let pause = UpgradeRefusal.pause + .milliseconds(Int64.random(in: 0..<UpgradeRefusal.pause.milliseconds))
+        var pause: Duration {
+            UpgradeRefusal.pause + .milliseconds(Int64.random(in: 0..<UpgradeRefusal.pause.milliseconds))
+        }
         if counter.total > settings.connectionLimit { return (.connections, pause) }
         if let limit = settings.connectionsPerAddress, let peer = NetworkAddress(channel.remoteAddress) {
             if isProxy(peer) {

@@ -7,22 +7,23 @@ package struct NetworkAddress: Hashable, Sendable, CustomStringConvertible {
     let high: UInt64
     let low: UInt64
 
-    private init(_ bytes: some Sequence<UInt8>) {
-        var words: (high: UInt64, low: UInt64) = (0, 0)
-        for byte in bytes { words = (words.high << 8 | words.low >> 56, words.low << 8 | UInt64(byte)) }
-        (high, low) = words
+    private init(_ address: in_addr) {
+        (high, low) = (0, 0xFFFF << 32 | UInt64(UInt32(bigEndian: address.s_addr)))
     }
 
-    private static let mappedPrefix = [UInt8](repeating: 0, count: 10) + [0xFF, 0xFF]
+    private init(_ address: in6_addr) {
+        let words = unsafeBitCast(address, to: (UInt64, UInt64).self)
+        (high, low) = (UInt64(bigEndian: words.0), UInt64(bigEndian: words.1))
+    }
 
     /// Parses `192.0.2.1` or `2001:db8::1`. Returns nil for anything else.
     package init?(_ text: String) {
         var four = in_addr()
         var six = in6_addr()
         if inet_pton(AF_INET, text, &four) == 1 {
-            self.init(Self.mappedPrefix + withUnsafeBytes(of: four) { Array($0) })
+            self.init(four)
         } else if inet_pton(AF_INET6, text, &six) == 1 {
-            self.init(withUnsafeBytes(of: six) { Array($0) })
+            self.init(six)
         } else {
             return nil
         }
@@ -31,8 +32,8 @@ package struct NetworkAddress: Hashable, Sendable, CustomStringConvertible {
     /// The IP address of a socket address; nil for a Unix domain socket.
     init?(_ address: SocketAddress?) {
         switch address {
-        case .v4(let end): self.init(Self.mappedPrefix + withUnsafeBytes(of: end.address.sin_addr) { Array($0) })
-        case .v6(let end): self.init(withUnsafeBytes(of: end.address.sin6_addr) { Array($0) })
+        case .v4(let end): self.init(end.address.sin_addr)
+        case .v6(let end): self.init(end.address.sin6_addr)
         case .unixDomainSocket, nil: return nil
         }
     }
