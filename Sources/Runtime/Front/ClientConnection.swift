@@ -99,10 +99,13 @@ class ClientConnection: ChannelInboundHandler {
 
     /// The channel's socket; nil if it has none.
     func descriptor(of context: ChannelHandlerContext) -> CInt? {
+        // `withUnsafeTransportIfAvailable` casts to a constrained protocol type, which is many times slower.
+        guard let core = context.channel as? any NIOTransportAccessibleChannelCore else { return nil }
+        func descriptor(of core: some NIOTransportAccessibleChannelCore) throws -> CInt? {
+            try core.withUnsafeTransport { $0 as? CInt }
+        }
         do {
-            return try context.pipeline.syncOperations.withUnsafeTransportIfAvailable(of: NIOBSDSocket.Handle.self) {
-                $0
-            }
+            return try descriptor(of: core)
         } catch {
             return nil  // It has closed already.
         }

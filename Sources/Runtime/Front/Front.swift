@@ -11,7 +11,6 @@ package struct Front: Sendable {
     /// One port for each loop, ordered by loop index.
     package let ports: [FrontPort]
     private let group: MultiThreadedEventLoopGroup
-    private let settings: FrontSettings
     private let shared: FrontShared
     private let byLoop: [ObjectIdentifier: FrontPort]
     private let authentication: InUse<Authentication>
@@ -84,7 +83,7 @@ package struct Front: Sendable {
             conversation: conversation,
             http: serving.takeover(), admission: AdmissionControl(settings: settings))
         return Front(
-            ports: ports, group: group, settings: settings, shared: shared, byLoop: byLoop, authentication: inUse,
+            ports: ports, group: group, shared: shared, byLoop: byLoop, authentication: inUse,
             security: InUse(nil), gate: gate)
     }
 
@@ -99,7 +98,7 @@ package struct Front: Sendable {
     ) async throws -> FrontListener {
         if let security { self.security.replace(security) }
         return try await FrontListener.bind(
-            hostPort, socket: socket, group: group, fronts: byLoop, shared: shared, settings: settings,
+            hostPort, socket: socket, group: group, fronts: byLoop, shared: shared,
             security: security == nil ? nil : self.security, servesHTTP: servesHTTP)
     }
 

@@ -6,17 +6,25 @@ import NIOPosix
 import NIOSSL
 
 /// State that all loops share for new connections.
-struct FrontShared: Sendable {
+final class FrontShared: Sendable {
     /// The information about this node that the protocol of each new connection receives.
     let conversation: ConversationContext
     let http: HTTPTakeover
     let admission: AdmissionControl
+
+    init(conversation: ConversationContext, http: HTTPTakeover, admission: AdmissionControl) {
+        self.conversation = conversation
+        self.http = http
+        self.admission = admission
+    }
 }
 
 /// Accepts connections on one address and distributes them over the loops.
 package struct FrontListener: Sendable {
     /// Length of the kernel's queue of pending connections.
     static let backlog: Int32 = 4_096
+    /// How many connections a loop accepts before it serves its other sockets.
+    private static let acceptsPerTick: UInt = 32
 
     private let channel: any Channel
 
@@ -34,41 +42,16 @@ package struct FrontListener: Sendable {
     static func bind(
         _ hostPort: HostPort, socket: NIOBSDSocket.Handle?, group: any EventLoopGroup,
         fronts: [ObjectIdentifier: FrontPort], shared: FrontShared,
-        settings: FrontSettings, security: InUse<NIOSSLContext?>?, servesHTTP: Bool
+        security: InUse<NIOSSLContext?>?, servesHTTP: Bool
     ) async throws -> FrontListener {
-        let marks = ChannelOptions.Types.WriteBufferWaterMark(
-            low: settings.outboundLowMark, high: settings.outboundHighMark)
+        let acceptor = Acceptor(fronts: fronts, shared: shared, security: security, servesHTTP: servesHTTP)
         let bootstrap = ServerBootstrap(group: group)
             .serverChannelOption(.backlog, value: backlog)
+            .serverChannelOption(.maxMessagesPerRead, value: acceptsPerTick)
             .serverChannelOption(.socketOption(.so_reuseaddr), value: 1)
-            .childChannelOption(.tcpOption(.tcp_nodelay), value: 1)
-            .childChannelOption(.recvAllocator, value: TransientReceiveAllocator())
-            .childChannelOption(.maxMessagesPerRead, value: 1)
-            .childChannelOption(.writeBufferWaterMark, value: marks)
-            .childChannelInitializer { channel in
-                channel.eventLoop.makeCompletedFuture {
-                    guard let front = fronts[ObjectIdentifier(channel.eventLoop)] else {
-                        preconditionFailure("a connection was accepted on an unknown event loop")
-                    }
-                    guard let loop = front.confined, !loop.isStopping else { return channel.close(promise: nil) }
-                    guard let permit = shared.admission.accept(channel.remoteAddress) else {
-                        loop.counters[.turnedAway] += 1
-                        return channel.close(promise: nil)
-                    }
-                    loop.register(channel, permit)
-                    do {
-                        let pipeline = channel.pipeline.syncOperations
-                        if let context = security?.value {
-                            try pipeline.addHandler(NIOSSLServerHandler(context: context))
-                        }
-                        try pipeline.addHandler(
-                            Sniffer(front: front, shared: shared, isSecure: security != nil, servesHTTP: servesHTTP))
-                    } catch {
-                        loop.removeClosed(channel)
-                        throw error
-                    }
-                }
-            }
+            // Accepted sockets inherit this option.
+            .serverChannelOption(.tcpOption(.tcp_nodelay), value: 1)
+            .serverChannelInitializer { $0.pipeline.addHandler(acceptor) }
         guard let socket else {
             return FrontListener(
                 channel: try await bootstrap.bind(host: hostPort.host, port: Int(hostPort.port)).get())

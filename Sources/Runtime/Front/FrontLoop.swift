@@ -39,6 +39,7 @@ package final class FrontLoop {
     var descriptors: ContiguousArray<CInt> = []
     /// Open connections that have no session yet: HTTP connections, and those whose first request has not arrived.
     private var channels: [ObjectIdentifier: (channel: any Channel, permit: ConnectionPermit)] = [:]
+    let headTimeouts: HeadTimeouts
 
     /// The running queries of this loop's sessions.
     var queries: [QueryID: any QueryHandle] = [:]
@@ -100,6 +101,7 @@ package final class FrontLoop {
         self.exchange = exchange
         sendRing = settings.sendBatching.wantsRing ? SendRing() : nil
         pause = LoopPause(on: eventLoop)
+        headTimeouts = HeadTimeouts(settings.headTimeout, on: port)
         compressor = FrameCompressor(threshold: settings.compressionThreshold)
         ledger = start.ledger
         shard = Shard(

@@ -12,12 +12,12 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundOut = ByteBuffer
 
-    private let front: FrontPort
+    private let loop: FrontLoop
     private let shared: FrontShared
     private let isSecure: Bool
     private let servesHTTP: Bool
     private var received = ByteBuffer()
-    private var timer: Scheduled<Void>?
+    private var timeout: HeadTimeouts.Ticket?
     private var isDecided = false
     /// Whether another handler has taken over the connection.
     private var isReplaced = false
@@ -25,28 +25,24 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     /// - Parameters:
     ///   - isSecure: whether the channel uses TLS.
     ///   - servesHTTP: false on a port that is only for MQTT.
-    init(front: FrontPort, shared: FrontShared, isSecure: Bool, servesHTTP: Bool) {
+    init(loop: FrontLoop, shared: FrontShared, isSecure: Bool, servesHTTP: Bool) {
         self.servesHTTP = servesHTTP
-        self.front = front
+        self.loop = loop
         self.shared = shared
         self.isSecure = isSecure
     }
 
-    func handlerAdded(context: ChannelHandlerContext) {
-        guard let loop = front.confined else { return context.close(promise: nil) }
-        let channel = context.channel
-        let front = front
-        timer = context.eventLoop.scheduleTask(in: loop.settings.headTimeout.timeAmount) {
-            front.confined?.counters[.silent] += 1
-            channel.close(promise: nil)
-        }
+    func handlerAdded(context: ChannelHandlerContext) { timeout = loop.headTimeouts.start(for: context.channel) }
+
+    private func cancelTimeout() {
+        if let ticket = timeout.take() { loop.headTimeouts.cancel(ticket) }
     }
 
     func handlerRemoved(context: ChannelHandlerContext) { ended(context) }
 
     private func ended(_ context: ChannelHandlerContext) {
-        timer?.cancel()
-        if !isReplaced { front.confined?.removeClosed(context.channel) }
+        cancelTimeout()
+        if !isReplaced { loop.removeClosed(context.channel) }
     }
 
     func channelInactive(context: ChannelHandlerContext) {
@@ -60,11 +56,11 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
         var bytes = unwrapInboundIn(data)
         // A request head ends with a line break, so parse only when a line break arrives. Otherwise a slow client would
         // cause a full parse every few bytes.
-        let endsLine = bytes.readableBytesView.contains(0x0A)
+        let endsLine = bytes.withUnsafeReadableBytes { $0.contains(0x0A) }
         // A refused client can keep sending while TLS shuts down. That input is dropped.
-        guard !isDecided, let loop = front.confined else { return }
-        received.writeBuffer(&bytes)
-        if !servesHTTP || DialectTable.beginsSocket(received.readableBytesView) {
+        guard !isDecided else { return }
+        if received.readableBytes == 0 { received = bytes } else { received.writeBuffer(&bytes) }
+        if !servesHTTP || received.withUnsafeReadableBytes(DialectTable.beginsSocket) {
             isDecided = true
             let negotiator = UpgradeNegotiator(loop: loop, shared: shared, channel: context.channel, isSecure: isSecure)
             return replace(context) { try $0.addHandler(negotiator.acceptSocket()) }
@@ -77,32 +73,31 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
             }
             guard let (head, consumed) = parsed else { return }
             isDecided = true
-            timer?.cancel()
+            cancelTimeout()
             let lines = loop.settings.headFieldLimit
             guard head.fields.count <= lines else { return refuseHead("\(lines) header lines", context) }
             decide(head, consumed, context)
         } catch {
             isDecided = true
-            timer?.cancel()
+            cancelTimeout()
             if case .tooLarge = error { return refuseHead("\(limit) bytes", context) }
             handToHTTP(context)
         }
     }
 
     private func decide(_ head: RequestHead, _ consumed: Int, _ context: ChannelHandlerContext) {
-        guard let loop = front.confined else { return context.close(promise: nil) }
         let negotiator = UpgradeNegotiator(loop: loop, shared: shared, channel: context.channel, isSecure: isSecure)
         guard let request = negotiator.upgradeRequest(head) else { return handToHTTP(context) }
         switch negotiator.decide(request, keepsAlive: false) {
         case .refuse(let response, _): end(with: response, context)
         case .accept(let connection):
             received.moveReaderIndex(forwardBy: consumed)
-            replace(context) { try $0.addHandler(connection()) }
+            replace(context) { try $0.addHandler(connection(), name: "client") }
         }
     }
 
     private func refuseHead(_ limit: String, _ context: ChannelHandlerContext) {
-        front.confined?.counters[.largeHeads] += 1
+        loop.counters[.largeHeads] += 1
         end(with: UpgradeRefusal.headTooLarge(limit), context)
     }
 
@@ -115,7 +110,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     }
 
     private func handToHTTP(_ context: ChannelHandlerContext) {
-        replace(context) { try $0.addHandler(HTTPRelay(front: front, shared: shared, isSecure: isSecure)) }
+        replace(context) { try $0.addHandler(HTTPRelay(front: loop.port, shared: shared, isSecure: isSecure)) }
     }
 
     /// Adds the next handlers, passes them the received bytes, and removes this handler.

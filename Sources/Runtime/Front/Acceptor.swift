@@ -1,0 +1,64 @@
+import NIOCore
+import NIOSSL
+
+/// The handler of a listening socket. It passes each new connection to its loop, which admits it and adds its first
+/// handlers.
+///
+/// It replaces the child options and the child initializer of `ServerBootstrap`. These need several futures for each
+/// option, and pass each connection between the two loops three times.
+final class Acceptor: ChannelInboundHandler, Sendable {
+    typealias InboundIn = any Channel
+
+    private let fronts: [ObjectIdentifier: FrontPort]
+    private let shared: FrontShared
+    private let security: InUse<NIOSSLContext?>?
+    private let servesHTTP: Bool
+
+    init(
+        fronts: [ObjectIdentifier: FrontPort], shared: FrontShared, security: InUse<NIOSSLContext?>?, servesHTTP: Bool
+    ) {
+        self.fronts = fronts
+        self.shared = shared
+        self.security = security
+        self.servesHTTP = servesHTTP
+    }
+
+    func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+        let channel = unwrapInboundIn(data)
+        if channel.eventLoop === context.eventLoop {
+            admit(channel)
+        } else {
+            channel.eventLoop.execute { self.admit(channel) }
+        }
+        // Skip the bootstrap's handler, and do what the end of the pipeline does: queue a task that activates the
+        // channel unless it is closed. A loop runs its tasks in order, so `admit` comes first.
+        context.channel._channelCore.channelRead0(data)
+    }
+
+    private func admit(_ channel: any Channel) {
+        guard let front = fronts[ObjectIdentifier(channel.eventLoop)] else {
+            preconditionFailure("a connection was accepted on an unknown event loop")
+        }
+        guard let loop = front.confined, !loop.isStopping else { return channel.close(promise: nil) }
+        guard let permit = shared.admission.accept(channel.remoteAddress) else {
+            loop.counters[.turnedAway] += 1
+            return channel.close(promise: nil)
+        }
+        loop.register(channel, permit)
+        do {
+            let (options, pipeline) = (channel.syncOptions, channel.pipeline.syncOperations)
+            let marks = ChannelOptions.Types.WriteBufferWaterMark(
+                low: loop.settings.outboundLowMark, high: loop.settings.outboundHighMark)
+            try options?.setOption(.writeBufferWaterMark, value: marks)
+            try options?.setOption(.recvAllocator, value: TransientReceiveAllocator())
+            try options?.setOption(.maxMessagesPerRead, value: 1)
+            if let context = security?.value { try pipeline.addHandler(NIOSSLServerHandler(context: context)) }
+            let sniffer = Sniffer(loop: loop, shared: shared, isSecure: security != nil, servesHTTP: servesHTTP)
+            try pipeline.addHandler(sniffer, name: "sniffer")
+        } catch {
+            // The channel has just closed.
+            loop.removeClosed(channel)
+            channel.close(promise: nil)
+        }
+    }
+}

@@ -1,0 +1,56 @@
+import NIOCore
+
+/// Closes connections that do not send their first request head in time. Confined to its loop.
+///
+/// All connections have the same timeout, so they expire in the order of their arrival and can share one timer. A
+/// timer for each connection would be slow: SwiftNIO searches all timers of a loop to cancel one.
+final class HeadTimeouts {
+    /// Numbers the connections in the order of their arrival.
+    typealias Ticket = UInt64
+
+    private let port: FrontPort
+    private let timeout: TimeAmount
+    /// Bounded by the connection limit.
+    private var waiting: [Ticket: (channel: any Channel, deadline: NIODeadline)] = [:]
+    /// The ticket that expires first; equal to `next` if no connection is waiting.
+    private var oldest: Ticket = 0
+    private var next: Ticket = 0
+    private var isTimerSet = false
+
+    init(_ timeout: Duration, on port: FrontPort) {
+        self.timeout = timeout.timeAmount
+        self.port = port
+    }
+
+    /// Starts the timeout of a new connection.
+    func start(for channel: any Channel) -> Ticket {
+        defer { next += 1 }
+        waiting[next] = (channel, .now() + timeout)
+        setTimer()
+        return next
+    }
+
+    /// Cancels a timeout. Has no effect if it has expired.
+    func cancel(_ ticket: Ticket) {
+        waiting[ticket] = nil
+        guard ticket == oldest else { return }
+        repeat { oldest += 1 } while oldest < next && waiting.index(forKey: oldest) == nil
+    }
+
+    private func setTimer() {
+        guard !isTimerSet, let deadline = waiting[oldest]?.deadline else { return }
+        isTimerSet = true
+        port.eventLoop.assumeIsolated().scheduleTask(deadline: deadline) { self.closeExpired() }
+    }
+
+    private func closeExpired() {
+        let now = NIODeadline.now()
+        while let (channel, deadline) = waiting[oldest], deadline <= now {
+            cancel(oldest)
+            port.confined?.counters[.silent] += 1
+            channel.close(promise: nil)
+        }
+        isTimerSet = false
+        setTimer()
+    }
+}
