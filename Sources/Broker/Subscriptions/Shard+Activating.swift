@@ -11,8 +11,9 @@ extension Shard {
             guard task.waitsForTopic else { return abandon(id, .topicUnknown(name), &turn) }
             return activateWaiting(id, task, name, sessionIndex, &turn)
         }
-        if let refusal = activationRefusal(task, sessionIndex, topic) { return abandon(id, refusal, &turn) }
-        if let refusal = joinRefusal(task, sessionIndex, at: turn.now.monotonic) { return abandon(id, refusal, &turn) }
+        if let refusal = activationRefusal(task, sessionIndex, topic, at: turn.now.monotonic) {
+            return abandon(id, refusal, &turn)
+        }
         removeTask(id, &turn)
         sessions[sessionIndex].completeDeferredReply()
         activate(task, in: topic, sessionIndex, &turn)
@@ -28,9 +29,9 @@ extension Shard {
             !topicWork.isBusy(with: task.connection)
         else { return false }
         deliverThroughHeads(of: [name], &turn)
-        guard let topic = topics.index(of: name), activationRefusal(task, sessionIndex, topic) == nil else {
-            return false
-        }
+        guard let topic = topics.index(of: name),
+            activationRefusal(task, sessionIndex, topic, at: turn.now.monotonic) == nil
+        else { return false }
         activate(task, in: topic, sessionIndex, &turn)
         return true
     }
@@ -79,13 +80,14 @@ extension Shard {
         return TopicPage(cursor: cursor)
     }
 
-    private func activationRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal?
-    {
+    private func activationRefusal(
+        _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex, at now: MonotonicTime
+    ) -> Refusal? {
         if let refusal = readRefusal(sessionIndex, topic) { return refusal }
         // Permissions may have changed while the subscription waited for the other nodes.
         if task.group != nil, let refusal = consumeRefusal(sessionIndex, topic) { return refusal }
         if task.responds, let refusal = answerRefusal(sessionIndex, topic) { return refusal }
-        return limitRefusal(task, sessionIndex)
+        return limitRefusal(task, sessionIndex) ?? joinRefusal(task, sessionIndex, at: now)
     }
 
     /// Returns the reason why a connection cannot have another subscription.
