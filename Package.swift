@@ -7,6 +7,7 @@ let nio: [Target.Dependency] = [
 ]
 
 let deque: Target.Dependency = .product(name: "DequeModule", package: "swift-collections")
+let orderedCollections: Target.Dependency = .product(name: "OrderedCollections", package: "swift-collections")
 
 /// Statically links the Swift standard library, Foundation and their dependencies.
 let staticRuntime = [
@@ -47,12 +48,10 @@ let package = Package(
         .systemLibrary(name: "CEpoll"),
 
         // The core modules contain the logic and perform no I/O.
-        .target(name: "Model", dependencies: ["COpenSSL"]),
+        .target(name: "Model", dependencies: ["COpenSSL", orderedCollections]),
         .target(name: "JSON"),
         .target(name: "WebSocket", dependencies: ["COpenSSL", "CZlib"]),
-        .target(
-            name: "Journal",
-            dependencies: ["Model", deque, .product(name: "OrderedCollections", package: "swift-collections")]),
+        .target(name: "Journal", dependencies: ["Model", deque, orderedCollections]),
         .target(name: "Clustering", dependencies: ["Model", deque], swiftSettings: safeReadAccessors),
         .target(name: "Broker", dependencies: ["JSON", "Model", deque], swiftSettings: safeReadAccessors),
         .target(name: "Dialects", dependencies: ["Broker", "JSON", "Model", deque]),

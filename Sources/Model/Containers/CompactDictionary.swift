@@ -1,0 +1,80 @@
+import OrderedCollections
+
+/// A dictionary that stores its entries next to each other, for tables with an entry for every topic.
+///
+/// A standard dictionary reserves a whole key and value for every free bucket, so it needs up to 2.7 times the size of
+/// its entries. Here a bucket takes only a few bytes. Unlike in an `OrderedDictionary`, removal takes constant time,
+/// and the order of the entries has no meaning.
+@usableFromInline
+package struct CompactDictionary<Key: Hashable, Value> {
+    @usableFromInline var storedKeys: OrderedSet<Key>
+    /// No element is nil. The type is optional so that the subscript can change a value in place.
+    @usableFromInline var storedValues: [Value?]
+
+    @inlinable package init() {
+        storedKeys = []
+        storedValues = []
+    }
+
+    @inlinable package var count: Int { storedValues.count }
+    @inlinable package var isEmpty: Bool { storedValues.isEmpty }
+    @inlinable package var keys: some Collection<Key> { storedKeys }
+    @inlinable package var values: some Collection<Value> { storedValues.lazy.map { $0! } }
+
+    /// The position of an entry. It is valid until any entry is removed.
+    @inlinable package func index(forKey key: Key) -> Int? { storedKeys.firstIndex(of: key) }
+
+    @inlinable package subscript(valueAt index: Int) -> Value {
+        get { storedValues[index]! }
+        _modify { yield &storedValues[index]! }
+    }
+
+    @inlinable package subscript(key: Key) -> Value? {
+        get { index(forKey: key).flatMap { storedValues[$0] } }
+        _modify {
+            let index = index(forKey: key) ?? append(nil, for: key)
+            defer { if case .none = storedValues[index] { remove(at: index) } }
+            yield &storedValues[index]
+        }
+    }
+
+    @inlinable package subscript(key: Key, default initial: @autoclosure () -> Value) -> Value {
+        get { self[key] ?? initial() }
+        _modify {
+            let index = index(forKey: key) ?? append(initial(), for: key)
+            yield &storedValues[index]!
+        }
+    }
+
+    @inlinable package mutating func removeValue(forKey key: Key) -> Value? {
+        index(forKey: key).flatMap { remove(at: $0) }
+    }
+
+    @inlinable mutating func append(_ value: Value?, for key: Key) -> Int {
+        storedValues.append(value)
+        return storedKeys.append(key).index
+    }
+
+    /// Removes an entry, and moves the last entry into its place.
+    @inlinable @discardableResult
+    mutating func remove(at index: Int) -> Value? {
+        storedKeys.swapAt(index, count - 1)
+        storedValues.swapAt(index, count - 1)
+        storedKeys.removeLast()
+        return storedValues.removeLast()
+    }
+}
+
+extension CompactDictionary: Sequence {
+    @inlinable package func makeIterator() -> some IteratorProtocol<(key: Key, value: Value)> {
+        zip(storedKeys, storedValues).lazy.map { (key: $0, value: $1!) }.makeIterator()
+    }
+}
+
+extension CompactDictionary: Equatable where Value: Equatable {
+    @inlinable package static func == (left: Self, right: Self) -> Bool {
+        left.count == right.count && left.allSatisfy { right[$0.key] == $0.value }
+    }
+}
+
+extension CompactDictionary: Sendable where Key: Sendable, Value: Sendable {}

@@ -1,0 +1,55 @@
+import Model
+import Testing
+
+@Suite("The compact containers")
+struct ContainerTests {
+    @Test("a compact dictionary behaves like a standard one", arguments: [3, 30, 300])
+    func dictionary(keyCount: Int) {
+        var random = RandomSource(seed: 1)
+        var (compact, standard) = (CompactDictionary<Int, Int>(), [Int: Int]())
+        for step in 0..<2_000 {
+            let key = Int.random(in: 0..<keyCount, using: &random)
+            switch random.next() % 5 {
+            case 0: (compact[key], standard[key]) = (step, step)
+            case 1: (compact[key], standard[key]) = (nil, nil)
+            case 2:
+                compact[key]? += 1
+                standard[key]? += 1
+            case 3:
+                compact[key, default: step] += 1
+                standard[key, default: step] += 1
+            default: #expect(compact.removeValue(forKey: key) == standard.removeValue(forKey: key))
+            }
+            #expect(compact[key] == standard[key] && compact.count == standard.count)
+        }
+        var reordered = CompactDictionary<Int, Int>()
+        for (key, value) in standard { reordered[key] = value }
+        #expect(reordered == compact)
+        reordered[0] = -1
+        #expect(reordered != compact)
+    }
+
+    @Test("a change to a boxed value does not affect its copies")
+    func boxed() {
+        let original = Boxed([1])
+        var copy = original
+        copy.value.append(2)
+        #expect(original.value == [1] && copy.value == [1, 2])
+    }
+
+    @Test("heads advance like a cursor", arguments: [1, 2, 40] as [UInt64])
+    func heads(partitionCount: UInt64) {
+        var random = RandomSource(seed: 1)
+        var (heads, cursor) = (Heads(), Cursor())
+        for step in 1...300 as ClosedRange<UInt64> {
+            let node = NodeID(rawValue: random.next() % partitionCount)
+            let partition = Partition(origin: Origin(node: node, epoch: Epoch(rawValue: 0)), generation: 0)
+            let (offset, before) = (random.next() % step, cursor)
+            heads.advance(partition, to: offset)
+            cursor.advance(partition, to: offset)
+            #expect(heads.cursor == cursor && heads[partition] == cursor[partition])
+            #expect(heads.isCovered(by: before) == (before == cursor))
+        }
+        #expect(Heads(cursor).messageCount == cursor.messageCount)
+    }
+}
