@@ -58,6 +58,21 @@ struct RegistryTests {
         }
     }
 
+    @Test("shares a definition with another registry only if they agree on it")
+    func sharing() throws {
+        for seed in 1...200 as ClosedRange<UInt64> {
+            var random = RandomSource(seed: seed)
+            let changes = try Self.changes(&random, count: 4)
+            var registry = Self.merged(changes)
+            for topic in Self.merged(changes.dropLast()).liveTopics {
+                let isEqual = registry.topic(topic.name) == topic
+                registry.share(topic)
+                #expect((registry.topic(topic.name) === topic) == isEqual, "seed \(seed)")
+            }
+            #expect(registry == Self.merged(changes), "seed \(seed)")
+        }
+    }
+
     @Test("can be encoded and decoded")
     func codec() throws {
         for seed in 1...200 as ClosedRange<UInt64> {

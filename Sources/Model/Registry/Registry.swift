@@ -3,7 +3,7 @@
 /// The result of merging records does not depend on their order, so all nodes end up with the same registry.
 package struct Registry: Equatable, Sendable {
     /// The topics by name. Deleted topics are included until a purge has begun.
-    package private(set) var entries: [TopicName: TopicEntry]
+    package private(set) var entries = CompactDictionary<TopicName, TopicEntry>()
     /// The deleted topics whose names were replaced by fingerprints; nil until a purge has begun.
     private var forgotten: ForgottenNames?
     /// All known members that were not removed, with the name from their newest record.
@@ -26,7 +26,6 @@ package struct Registry: Equatable, Sendable {
     }
 
     package init() {
-        entries = [:]
         members = [:]
         departed = [:]
     }
@@ -57,6 +56,9 @@ package struct Registry: Equatable, Sendable {
     package mutating func merge(_ entry: TopicEntry) -> TopicTransition? {
         transition(of: entry.name) { $0.merge(entry) }
     }
+
+    /// Saves memory by using another registry's instance of a definition. Does nothing if the definitions differ.
+    package mutating func share(_ definition: TopicDefinition) { entries[definition.name]?.share(definition) }
 
     package mutating func merge(_ member: MemberRecord, stamp: Stamp) {
         guard departed[member.node] == nil else { return }
@@ -112,7 +114,7 @@ package struct Registry: Equatable, Sendable {
     }
 
     /// All entries, sorted by topic name.
-    package var sortedEntries: [TopicEntry] { entries.values.sorted { $0.name < $1.name } }
+    package var sortedEntries: [TopicEntry] { entries.sorted { $0.key < $1.key }.map(\.value) }
 
     private mutating func transition(of name: TopicName, _ change: (inout TopicEntry) -> Void) -> TopicTransition? {
         let known = entries[name]
@@ -120,7 +122,7 @@ package struct Registry: Equatable, Sendable {
         let before = entry.live
         if let known { count(known, -1) }
         change(&entry)
-        if forgotten != nil, entry.generations.isEmpty {
+        if forgotten != nil, entry.isDeleted {
             entries[name] = nil
             forgotten!.forget(name, ended: entry.ended)
         } else {
@@ -134,7 +136,7 @@ package struct Registry: Equatable, Sendable {
 
     /// Keeps the topic counts up to date. Counting on demand would block all publishes for too long.
     private mutating func count(_ entry: TopicEntry, _ change: Int) {
-        if entry.generations.isEmpty { deletedCount += change }
+        if entry.isDeleted { deletedCount += change }
         guard entry.live != nil else { return }
         liveCount += change
         if !entry.name.isSystem { publicCount += change }
@@ -196,17 +198,19 @@ extension Registry {
     private mutating func beginPurge() {
         guard forgotten == nil else { return }
         var names = ForgottenNames()
+        // A new dictionary allocates only what it needs.
+        var kept = CompactDictionary<TopicName, TopicEntry>()
         for entry in entries.values {
-            if entry.generations.isEmpty {
+            if entry.isDeleted {
                 names.forget(entry.name, ended: entry.ended)
             } else {
                 names.learn(entry.name)
+                kept[entry.name] = entry
             }
         }
         forgotten = names
         deletedCount = 0
-        // Filtering creates a new dictionary, which allocates only what it needs.
-        entries = entries.filter { !$0.value.generations.isEmpty }
+        entries = kept
     }
 }
 

@@ -3,6 +3,7 @@ extension TopicEntry {
     package func encode(into writer: inout ByteWriter) {
         writer.string(name.text)
         writer.varint(UInt64(ended))
+        let generations = generations
         writer.varint(UInt64(generations.count))
         for generation in generations {
             writer.varint(UInt64(generation.number))
@@ -24,7 +25,7 @@ extension TopicEntry {
     }
 
     package static func decode(from reader: inout ByteReader) throws(FormatError) -> TopicEntry {
-        var entry = TopicEntry(name: try reader.topicName())
+        let name = try reader.topicName()
         let ended = try reader.generation()
         var generations: [Generation] = []
         for _ in 0..<(try reader.count(upTo: 1_024)) {
@@ -37,8 +38,7 @@ extension TopicEntry {
             let settings = flags & 2 == 0 ? nil : try Settings.decode(from: &reader)
             generations.append(Generation(number: number, creation: creation, settings: settings))
         }
-        entry.restore(ended: ended, generations: generations)
-        return entry
+        return TopicEntry(name: name, ended: ended, generations: generations)
     }
 }
 

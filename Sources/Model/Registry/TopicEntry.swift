@@ -4,11 +4,15 @@
 /// Deleting a generation also deletes all earlier ones. Within a generation, the creation with the earliest (time,
 /// origin) determines owner, kind and durability. The settings with the highest (revision, time, origin) win.
 package struct TopicEntry: Equatable, Sendable {
-    package let name: TopicName
-    /// The highest deleted generation; 0 for none.
-    package private(set) var ended: UInt32
-    /// The known generations after `ended`, ascending.
-    package private(set) var generations: [Generation]
+    private var storage: Storage
+
+    /// Either case is a single pointer.
+    private enum Storage: Equatable {
+        /// The usual case: the topic has not changed since its creation, and the previous generation, if any, is
+        /// deleted. Everything else follows from the definition.
+        case unchanged(TopicDefinition)
+        indirect case general(TopicName, ended: UInt32, [Generation], live: TopicDefinition?)
+    }
 
     /// What is known about one generation.
     package struct Generation: Equatable, Sendable {
@@ -33,26 +37,50 @@ package struct TopicEntry: Equatable, Sendable {
         package let value: TopicSettings
     }
 
-    package init(name: TopicName, ended: UInt32 = 0) {
-        self.name = name
-        self.ended = ended
-        generations = []
+    package init(name: TopicName, ended: UInt32 = 0) { self.init(name: name, ended: ended, generations: []) }
+
+    init(name: TopicName, ended: UInt32, generations: [Generation]) {
+        let live = generations.first { $0.creation != nil && $0.settings != nil }?.definition(of: name)
+        if let live, live.generation - 1 == ended, generations == [Generation(creating: live)] {
+            storage = .unchanged(live)
+        } else {
+            storage = .general(name, ended: ended, generations, live: live)
+        }
+    }
+
+    package var name: TopicName {
+        switch storage {
+        case .unchanged(let live): live.name
+        case .general(let name, _, _, _): name
+        }
+    }
+
+    /// The highest deleted generation; 0 for none.
+    package var ended: UInt32 {
+        switch storage {
+        case .unchanged(let live): live.generation - 1
+        case .general(_, let ended, _, _): ended
+        }
+    }
+
+    /// The known generations after `ended`, ascending.
+    package var generations: [Generation] {
+        switch storage {
+        case .unchanged(let live): [Generation(creating: live)]
+        case .general(_, _, let generations, _): generations
+        }
     }
 
     /// The definition of the current generation; nil if the topic does not exist.
     package var live: TopicDefinition? {
-        for generation in generations {
-            guard let creation = generation.creation, let settings = generation.settings else { continue }
-            return TopicDefinition(
-                name: name, generation: generation.number, kind: creation.kind, durability: creation.durability,
-                owner: creation.owner, groups: creation.groups, created: creation.stamp.time,
-                creator: creation.stamp.origin, settings: settings.value)
+        switch storage {
+        case .unchanged(let live): live
+        case .general(_, _, _, let live): live
         }
-        return nil
     }
 
-    /// Whether any generation limits its retention.
-    package var hasRetention: Bool { generations.contains { $0.settings?.value.retention ?? .unlimited != .unlimited } }
+    /// Whether all known generations are deleted.
+    var isDeleted: Bool { live == nil && generations.isEmpty }
 
     /// The changes that recreate this entry, each with its original stamp. A snapshot sends them.
     package var retold: [(change: TopicChange, stamp: Stamp)] {
@@ -112,35 +140,57 @@ package struct TopicEntry: Equatable, Sendable {
         for generation in other.generations { merge(generation) }
     }
 
-    /// Sets the state that was read from a checkpoint.
-    mutating func restore(ended: UInt32, generations: [Generation]) {
-        self.ended = ended
-        self.generations = generations
+    /// Replaces the current definition with another instance, if the two are equal.
+    mutating func share(_ definition: TopicDefinition) {
+        guard definition == live else { return }
+        switch storage {
+        case .unchanged: storage = .unchanged(definition)
+        case .general: storage = .general(name, ended: ended, generations, live: definition)
+        }
     }
 
     /// Deletes a generation and all earlier ones.
     mutating func end(_ number: UInt32) {
-        ended = max(ended, number)
-        generations.removeAll { $0.number <= ended }
+        guard number > ended else { return }
+        self = TopicEntry(name: name, ended: number, generations: generations.filter { $0.number > number })
     }
 
     private mutating func merge(_ other: Generation) {
         guard other.number > ended else { return }
-        guard let index = generations.firstIndex(where: { $0.number >= other.number }) else {
-            generations.append(other)
-            return
+        var merged = generations
+        let index = merged.firstIndex { $0.number >= other.number } ?? merged.count
+        if index < merged.count, merged[index].number == other.number {
+            merged[index].merge(other)
+        } else {
+            merged.insert(other, at: index)
         }
-        guard generations[index].number == other.number else {
-            generations.insert(other, at: index)
-            return
-        }
-        if let creation = other.creation, generations[index].creation.map({ creation.stamp < $0.stamp }) ?? true {
-            generations[index].creation = creation
-        }
-        if let settings = other.settings,
-            generations[index].settings.map({ ($0.revision, $0.stamp) < (settings.revision, settings.stamp) }) ?? true
-        {
-            generations[index].settings = settings
+        // A repeated change must not replace the definition, which others share.
+        if merged != generations { self = TopicEntry(name: name, ended: ended, generations: merged) }
+    }
+}
+
+extension TopicEntry.Generation {
+    /// The generation of a topic that was created with this definition.
+    fileprivate init(creating topic: TopicDefinition) {
+        let stamp = Stamp(time: topic.created, origin: topic.creator)
+        number = topic.generation
+        creation = TopicEntry.Creation(
+            stamp: stamp, kind: topic.kind, durability: topic.durability, owner: topic.owner, groups: topic.groups)
+        settings = TopicEntry.Settings(revision: 0, stamp: stamp, value: topic.settings)
+    }
+
+    fileprivate func definition(of name: TopicName) -> TopicDefinition? {
+        guard let creation, let settings else { return nil }
+        return TopicDefinition(
+            name: name, generation: number, kind: creation.kind, durability: creation.durability,
+            owner: creation.owner, groups: creation.groups, created: creation.stamp.time,
+            creator: creation.stamp.origin, settings: settings.value)
+    }
+
+    fileprivate mutating func merge(_ other: Self) {
+        if let new = other.creation, creation.map({ new.stamp < $0.stamp }) ?? true { creation = new }
+        if let new = other.settings, settings.map({ ($0.revision, $0.stamp) < (new.revision, new.stamp) }) ?? true {
+            settings = new
         }
     }
 }

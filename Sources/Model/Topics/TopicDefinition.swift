@@ -1,5 +1,7 @@
 /// A topic's properties. They are the same on all nodes.
-package struct TopicDefinition: Equatable, Sendable {
+///
+/// Immutable, so that the sequencer, the log and all event loops can share one instance.
+package final class TopicDefinition: Equatable, Sendable {
     /// A topic is either a stream of messages or a table of rows.
     package enum Kind: UInt8, Sendable {
         case stream = 0
@@ -17,6 +19,9 @@ package struct TopicDefinition: Equatable, Sendable {
     package let generation: UInt32
     package let kind: Kind
     package let durability: Durability
+    private let permission: PermissionMask
+    /// nil if the retention is unlimited.
+    private let retention: Boxed<Retention>?
     /// The topic's owner, by default the user who created it; empty for an anonymous user.
     package let owner: String
     /// The creator's groups. Users in these groups get the group rights of the permission mask. At most
@@ -26,7 +31,6 @@ package struct TopicDefinition: Equatable, Sendable {
     package let creator: Origin
     /// The maximum number of ``groups``. Records and checkpoints with more are rejected as invalid.
     package static let maximumGroups = 1_024
-    package var settings: TopicSettings
 
     package init(
         name: TopicName, generation: UInt32, kind: Kind, durability: Durability, owner: String, groups: [String],
@@ -40,7 +44,19 @@ package struct TopicDefinition: Equatable, Sendable {
         self.groups = groups
         self.created = created
         self.creator = creator
-        self.settings = settings
+        permission = settings.permission
+        retention = settings.retention == .unlimited ? nil : Boxed(settings.retention)
+    }
+
+    package var settings: TopicSettings {
+        TopicSettings(retention: retention?.value ?? .unlimited, permission: permission)
+    }
+
+    package static func == (left: TopicDefinition, right: TopicDefinition) -> Bool {
+        left === right
+            || left.name == right.name && left.generation == right.generation && left.kind == right.kind
+                && left.durability == right.durability && left.owner == right.owner && left.groups == right.groups
+                && left.created == right.created && left.creator == right.creator && left.settings == right.settings
     }
 
     /// Whether this topic contains dead letters of `source`, and not of an earlier topic with the same name.

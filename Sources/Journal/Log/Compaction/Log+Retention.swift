@@ -49,7 +49,7 @@ extension Log {
     mutating func applyLimits(at now: WallTime) -> CompactionSummary {
         var done = CompactionSummary()
         for entry in registry.entries.values {
-            guard entry.hasRetention, let topic = entry.live else { continue }
+            guard let topic = entry.live, topic.settings.retention != .unlimited else { continue }
             enforceRetention(on: TopicGeneration(name: topic.name, generation: topic.generation), at: now)
         }
         for key in topics.compactMap({ $0.value.needsMaintenance ? $0.key : nil }) {
