@@ -39,6 +39,7 @@ extension Log {
             addToIndexes(
                 sequenced.record, sequence: sequenced.sequence, in: number, position: base + frame.position,
                 size: frame.size)
+            if let definition = sequenced.transition?.after { registry.share(definition) }
             cache.append(sequenced, limit: settings.cacheBytes)
         }
         segments[number].mark(sequence: frames[0].sequence, position: base)
@@ -137,13 +138,13 @@ extension Log {
     ) {
         let key = TopicGeneration(name: message.topic, generation: message.generation)
         // Deleting a generation removes its index. So check the registry for a deletion only if there is no index.
-        let isNew = topics[key]?.append(
-            message, of: record, sequence: sequence, segment: number, position: position, size: size,
-            holeAfter: holeAfter)
-        if let isNew {
+        if let topic = topics.index(forKey: key) {
+            let isNew = topics[valueAt: topic].append(
+                message, of: record, sequence: sequence, segment: number, position: position, size: size,
+                holeAfter: holeAfter)
             if isNew { segments[number].liveBytes += size }
         } else if registry.ended(message.topic) < message.generation {
-            topics[key] = MessageIndex(deduplication: deduplication)
+            topics[key] = emptyIndex
             index(
                 message, of: record, sequence: sequence, in: number, position: position, size: size,
                 holeAfter: holeAfter)
@@ -162,10 +163,10 @@ extension Log {
         epochs.observe(sequenced.record.origin, at: sequenced.record.time)
         if sequenced.isLost {
             let partition = sequenced.record.partition(of: message)
-            return topics.values[index].advanceHead(of: partition, to: message.offset, time: sequenced.record.time)
+            return topics[valueAt: index].advanceHead(of: partition, to: message.offset, time: sequenced.record.time)
         }
         var dropped: [Entry] = []
-        let (isNew, change) = topics.values[index].appendToRing(
+        let (isNew, change) = topics[valueAt: index].appendToRing(
             sequenced, message, messages: settings.ringMessages, bytes: settings.ringBytes, dropped: &dropped)
         for entry in dropped { markDead(entry) }
         guard isNew else { return }

@@ -92,10 +92,11 @@ struct Recovery {
             log.compaction.adopt(checkpoint: name, through: checkpoint.lastSequence)
             durable = checkpoint.durable
             for (origin, time) in checkpoint.lastTimes { log.epochs.observe(origin, at: time) }
+            let emptyIndex = log.emptyIndex
             for head in checkpoint.heads {
                 log.topics[
                     TopicGeneration(name: head.topic, generation: head.partition.generation),
-                    default: MessageIndex(deduplication: log.deduplication)
+                    default: emptyIndex
                 ].restore(
                     PartitionIndex(
                         partition: head.partition, head: head.offset, droppedThrough: head.droppedThrough,

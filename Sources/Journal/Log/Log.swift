@@ -8,10 +8,10 @@ package struct Log: Sendable {
     package let settings: LogSettings
     package let storage: any Storage
     var segments = Segments()
-    var topics: [TopicGeneration: MessageIndex] = [:]
+    var topics = CompactDictionary<TopicGeneration, MessageIndex>()
     var cache = RecordCache()
-    /// How duplicates of a message are recognized.
-    var deduplication: MessageIndex.Deduplication
+    /// The index that every disk topic starts with. Its copies share memory.
+    var emptyIndex: MessageIndex
     /// Finds the first recent message with an id, so that a restart need not read the whole log.
     var recentIDs = MessageIDTimeIndex()
     var ringUsage = RingUsage()
@@ -36,8 +36,11 @@ package struct Log: Sendable {
         self.storage = storage
         self.settings = settings
         reserve = DiskReserve(size: settings.reserveBytes)
-        deduplication = MessageIndex.Deduplication(window: settings.duplicateWindow)
+        emptyIndex = MessageIndex(deduplication: MessageIndex.Deduplication(window: settings.duplicateWindow))
     }
+
+    /// How duplicates of a message are recognized.
+    var deduplication: MessageIndex.Deduplication { emptyIndex.deduplication }
 
     /// Every record up to this local sequence survives a power failure.
     package var durableThrough: UInt64 { syncProgress.through }

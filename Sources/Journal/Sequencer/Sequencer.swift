@@ -15,7 +15,7 @@ package struct Sequencer: Sendable {
     /// The topics and members that this node knows.
     package private(set) var registry: Registry
     private var clock: HybridClock
-    private var heads: [TopicGeneration: Cursor]
+    private var heads: CompactDictionary<TopicGeneration, Heads>
     private var recent: MessageIDCache
     private var clockOffsets: ClockOffsets
     private var rows: RowHeads
@@ -56,7 +56,7 @@ package struct Sequencer: Sendable {
     /// The last offsets of a topic's current generation; empty for an unknown topic.
     package func heads(of name: TopicName) -> Cursor {
         guard let topic = registry.topic(name) else { return Cursor() }
-        return heads[TopicGeneration(name: name, generation: topic.generation)] ?? Cursor()
+        return heads[TopicGeneration(name: name, generation: topic.generation)]?.cursor ?? Cursor()
     }
 
     /// The last offset of a memory topic's partition; nil if the topic is not in memory or has another generation.
@@ -92,7 +92,7 @@ package struct Sequencer: Sendable {
         if let key, let known, let duplicate = recent.duplicate(of: key) {
             return .success(known.asRepeat(sequence: duplicate))
         }
-        let topicGeneration = TopicGeneration(name: draft.topic, generation: topic.generation)
+        let topicGeneration = TopicGeneration(name: topic.name, generation: topic.generation)
         let partition = Partition(origin: origin, generation: topic.generation)
         var (event, change): (String, RowHeads.Change?) = (draft.event, nil)
         if topic.kind == .table {
@@ -101,7 +101,7 @@ package struct Sequencer: Sendable {
             case .success(let made): (event, change) = (made.event.rawValue, made)
             }
         }
-        let offset = heads[topicGeneration, default: Cursor()].advance(partition)
+        let offset = heads[topicGeneration, default: Heads()].advance(partition)
         // Use the registry's spelling of the topic name. The draft may use an equivalent Unicode form, which would hash
         // to a different slot.
         let message = Message(
@@ -298,8 +298,8 @@ package struct Sequencer: Sendable {
     ) {
         guard registry.topic(name)?.generation == partition.generation, partition.origin != origin else { return }
         let topicGeneration = TopicGeneration(name: name, generation: partition.generation)
-        guard offset > heads[topicGeneration, default: Cursor()][partition] else { return }
-        heads[topicGeneration, default: Cursor()].advance(partition, to: offset)
+        guard offset > heads[topicGeneration, default: Heads()][partition] else { return }
+        heads[topicGeneration, default: Heads()].advance(partition, to: offset)
         sequence += 1
         let message = Message(
             topic: name, generation: partition.generation, offset: offset, event: "", key: nil, publisher: "",
@@ -399,7 +399,7 @@ package struct Sequencer: Sendable {
         if message.generation <= registry.ended(message.topic) { return .hidden }
         let partition = record.partition(of: message)
         let topicGeneration = TopicGeneration(name: message.topic, generation: message.generation)
-        heads[topicGeneration, default: Cursor()].advance(partition, to: message.offset)
+        heads[topicGeneration, default: Heads()].advance(partition, to: message.offset)
         if let expiry = message.expiry, expiry <= wall { return .hidden }
         guard let key = RepeatKey(message) else { return .shown }
         if let known = recent.find(key, near: record.time), known.partition.generation >= message.generation {
@@ -421,7 +421,7 @@ package struct Sequencer: Sendable {
         guard let after = transition.after, after.generation != transition.before?.generation,
             let heads = heads[TopicGeneration(name: after.name, generation: after.generation)]
         else { return transition }
-        return TopicTransition(name: transition.name, before: transition.before, after: after, heads: heads)
+        return TopicTransition(name: transition.name, before: transition.before, after: after, heads: heads.cursor)
     }
 
     private mutating func forgetEnded(_ transition: TopicTransition) {

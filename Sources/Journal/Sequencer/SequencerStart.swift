@@ -9,7 +9,7 @@ package struct SequencerStart: Sendable {
     package var vector: VersionVector
     package var registry: Registry
     /// The last offset of every partition, by topic and generation.
-    package var heads: [TopicGeneration: Cursor]
+    package var heads = CompactDictionary<TopicGeneration, Heads>()
     /// The latest time of this node's own records, from all its epochs.
     package var time: HybridTime
     /// Messages with an id within the duplicate window, oldest first.
@@ -26,7 +26,7 @@ package struct SequencerStart: Sendable {
         for (name, cursor) in recovered.heads {
             for (partition, offset) in cursor.offsets {
                 let topicGeneration = TopicGeneration(name: name, generation: partition.generation)
-                heads[topicGeneration, default: Cursor()].advance(partition, to: offset)
+                heads[topicGeneration, default: Heads()].advance(partition, to: offset)
             }
         }
     }
@@ -47,13 +47,12 @@ package struct SequencerStart: Sendable {
 
     package init(
         origin: Origin, sequence: UInt64 = 0, vector: VersionVector = VersionVector(), registry: Registry = Registry(),
-        heads: [TopicGeneration: Cursor] = [:], time: HybridTime = .zero, recent: [RecentMessage] = []
+        time: HybridTime = .zero, recent: [RecentMessage] = []
     ) {
         self.origin = origin
         self.sequence = sequence
         self.vector = vector
         self.registry = registry
-        self.heads = heads
         self.time = time
         self.recent = recent
     }

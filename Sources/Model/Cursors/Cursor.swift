@@ -56,16 +56,6 @@ package struct Cursor: Equatable, Sendable {
         self = Cursor(Dictionary(uniqueKeysWithValues: partitions.map { ($0, min(self[$0], other[$0])) }))
     }
 
-    /// Advances a partition by one. Returns the new offset.
-    package mutating func advance(_ partition: Partition) -> UInt64 {
-        Self.next(&offsets[partition, default: 0])
-    }
-
-    private static func next(_ held: inout UInt64) -> UInt64 {
-        held += 1
-        return held
-    }
-
     private static func raise(_ held: inout UInt64, to offset: UInt64) {
         if offset > held { held = offset }
     }

@@ -16,7 +16,8 @@ struct ArrivalOrderTests {
             var part = ArrivalOrder(from: heads)
             for _ in 0..<Int.random(in: 0...6, using: &chance) {
                 let partition = partitions[Int.random(in: 0..<3, using: &chance)]
-                part.append(partition, through: heads.advance(partition))
+                heads.advance(partition, to: heads[partition] + 1)
+                part.append(partition, through: heads[partition])
                 truth.append(heads)
             }
             let sent = PeerMessage.numbering(.order(topic("room"), issuer: partitions[0], loop: 0, part))

@@ -2,24 +2,35 @@ import Model
 
 /// The retained messages of one generation of a topic, by partition.
 struct MessageIndex: Sendable {
-    private(set) var partitions: [PartitionIndex] = []
-    /// Maps a partition to its index in `partitions`. The first ``searchedCount`` partitions are found by linear search
-    /// instead, so most topics never allocate this dictionary.
-    private var numbers: [Partition: Int] = [:]
-    private static let searchedCount = 4
-    private(set) var duplicates = DuplicateIndex()
-    /// The newest version of each row, if the topic is a table.
-    private(set) var rows = RowIndex()
-    /// How copies of a message are recognized.
-    let deduplication: Deduplication
+    private(set) var partitions = SmallArray<PartitionIndex>()
     /// The number of retained messages.
     private(set) var count = 0
     /// The total payload size of the retained messages, in bytes.
     private(set) var bytes: UInt64 = 0
+    private var extras: Boxed<Extras>
+
+    /// The fields that many topics never change. These topics share one instance with ``Log/emptyIndex``.
+    private struct Extras {
+        let deduplication: Deduplication
+        /// Maps a partition to its index in `partitions`, except for the first `searchedCount` partitions.
+        var numbers: [Partition: Int] = [:]
+        var duplicates = DuplicateIndex()
+        var rows = RowIndex()
+        var expiring = 0
+        var ring: RecordRun?
+    }
+
+    /// This many partitions are found by linear search.
+    private static let searchedCount = 4
+
+    var deduplication: Deduplication { extras.value.deduplication }
+    var duplicates: DuplicateIndex { extras.value.duplicates }
+    /// The newest version of each row, if the topic is a table.
+    var rows: RowIndex { extras.value.rows }
     /// The number of messages with a time to live that are not marked as expired.
-    private(set) var expiring = 0
+    var expiring: Int { extras.value.expiring }
     /// The records of a memory topic; nil for a topic on disk.
-    var ring: RecordRun?
+    var ring: RecordRun? { extras.value.ring }
 
     /// How copies of a message are recognized.
     struct Deduplication: Sendable {
@@ -32,8 +43,7 @@ struct MessageIndex: Sendable {
     private var window: Duration { deduplication.window }
 
     init(deduplication: Deduplication, ring: RecordRun? = nil) {
-        self.deduplication = deduplication
-        self.ring = ring
+        extras = Boxed(Extras(deduplication: deduplication, ring: ring))
     }
 
     /// Appends a message to the ring buffer and drops the oldest ones over the limit. Returns whether the message is
@@ -44,13 +54,13 @@ struct MessageIndex: Sendable {
     mutating func appendToRing(
         _ sequenced: Sequenced, _ message: Message, messages: Int, bytes: Int, dropped: inout [Entry]
     ) -> (isNew: Bool, change: Int) {
-        if ring == nil { ring = RecordRun() }
+        if ring == nil { extras.value.ring = RecordRun() }
         guard
             append(
                 message, of: sequenced.record, sequence: sequenced.sequence, segment: 0, position: 0,
                 size: message.size, holeAfter: nil)
         else { return (false, 0) }
-        ring!.append(sequenced)
+        extras.value.ring!.append(sequenced)
         var change = RecordRun.cost(of: sequenced.record)
         while count > messages || ring!.bytes > bytes, count > 1 {
             change -= dropFirstArrived(into: &dropped)
@@ -71,7 +81,7 @@ struct MessageIndex: Sendable {
         forget(entry)
         if entry.segment > 0 { dropped.append(entry) }
         var cost = 0
-        while let oldest = ring?.oldest, oldest <= entry.sequence { cost += ring!.removeFirst().cost }
+        while let oldest = ring?.oldest, oldest <= entry.sequence { cost += extras.value.ring!.removeFirst().cost }
         return cost
     }
 
@@ -83,13 +93,13 @@ struct MessageIndex: Sendable {
             if cost > 0 { return cost }
         }
         // The topic is a disk topic now, and retention has already dropped the message from the index.
-        return ring!.removeFirst().cost
+        return extras.value.ring!.removeFirst().cost
     }
 
     /// Drops the oldest message in the ring, and keeps all messages on disk. Used when a memory topic has become a disk
     /// topic. Returns the freed bytes.
     mutating func dropFromRingKeepingDisk() -> Int {
-        guard ring?.oldest != nil, let (sequence, cost) = ring?.removeFirst() else { return 0 }
+        guard ring?.oldest != nil, let (sequence, cost) = extras.value.ring?.removeFirst() else { return 0 }
         for number in partitions.indices {
             guard let index = partitions[number].index(of: sequence) else { continue }
             for entry in partitions[number].remove(at: [index]) { forget(entry) }
@@ -125,10 +135,10 @@ struct MessageIndex: Sendable {
     private mutating func count(_ entry: Entry, _ message: Message, of record: Record, in number: Int) {
         count += 1
         bytes += UInt64(entry.payloadSize)
-        if message.expiry != nil { expiring += 1 }
+        if message.expiry != nil { extras.value.expiring += 1 }
         if let key = message.key, let head = RowHead(record) {
             // Versions of a row are compared by revision; message ids do not matter.
-            let superseded = rows.merge(
+            let superseded = extras.value.rows.merge(
                 head, key: key, at: RowIndex.Location(partition: number, sequence: entry.sequence))
             if let superseded, let index = partitions[superseded.partition].index(of: superseded.sequence) {
                 partitions[superseded.partition][index].flags.formUnion(.superseded)
@@ -139,14 +149,14 @@ struct MessageIndex: Sendable {
         let copy = DuplicateIndex.Copy(
             partition: number, sequence: entry.sequence, offset: message.offset, time: record.time,
             origin: record.origin)
-        let updates = duplicates.add(key, copy, window: window) {
+        let updates = extras.value.duplicates.add(key, copy, window: window) {
             [partitions] in partitions[$0.partition].index(of: $0.sequence) != nil
         }
         apply(updates)
     }
 
     mutating func restore(_ partition: PartitionIndex) {
-        if partitions.count >= Self.searchedCount { numbers[partition.partition] = partitions.count }
+        if partitions.count >= Self.searchedCount { extras.value.numbers[partition.partition] = partitions.count }
         partitions.append(partition)
     }
 
@@ -159,8 +169,12 @@ struct MessageIndex: Sendable {
     }
 
     func number(known partition: Partition) -> Int? {
-        partitions.indices.prefix(Self.searchedCount).first { partitions[$0].partition == partition }
-            ?? numbers[partition]
+        if partitions.first?.partition == partition { return 0 }
+        for number in stride(from: 1, to: min(partitions.count, Self.searchedCount), by: 1)
+        where partitions[number].partition == partition {
+            return number
+        }
+        return extras.value.numbers[partition]
     }
 
     private mutating func number(of partition: Partition) -> Int {
@@ -189,7 +203,7 @@ struct MessageIndex: Sendable {
         let entry = partitions[partition][index]
         guard !entry.flags.contains(.damaged) else { return nil }
         partitions[partition][index].flags.insert(.damaged)
-        if entry.flags.contains(.hasCopies) { apply(duplicates.markGone(sequence, window: window)) }
+        if entry.flags.contains(.hasCopies) { apply(extras.value.duplicates.markGone(sequence, window: window)) }
         return entry
     }
 
@@ -207,7 +221,9 @@ struct MessageIndex: Sendable {
                 guard isDamaged != entry.flags.contains(.damaged) else { continue }
                 if isDamaged {
                     partitions[number][index].flags.insert(.damaged)
-                    if entry.flags.contains(.hasCopies) { apply(duplicates.markGone(entry.sequence, window: window)) }
+                    if entry.flags.contains(.hasCopies) {
+                        apply(extras.value.duplicates.markGone(entry.sequence, window: window))
+                    }
                     damaged.append(entry)
                 } else {
                     partitions[number][index].flags.remove(.damaged)
@@ -236,7 +252,7 @@ struct MessageIndex: Sendable {
 
     /// Puts a repaired message back into the duplicate index. If its other copies are gone, clears its duplicate flags.
     private mutating func restoreCopy(_ number: Int, _ index: Int) {
-        let updates = duplicates.markRestored(partitions[number][index].sequence, window: window)
+        let updates = extras.value.duplicates.markRestored(partitions[number][index].sequence, window: window)
         if updates.isEmpty {
             partitions[number][index].flags.subtract([.hasCopies, .hiddenFromHistory, .hiddenFromSubscribers])
         }
@@ -268,6 +284,7 @@ struct MessageIndex: Sendable {
 
     /// The partition whose first message has the lowest local sequence.
     private func firstArrived() -> Int? {
+        if partitions.count == 1 { return count > 0 ? 0 : nil }
         var first: Int?
         for number in partitions.indices where !partitions[number].isEmpty {
             if let known = first, partitions[known][0].sequence <= partitions[number][0].sequence { continue }
@@ -285,8 +302,8 @@ struct MessageIndex: Sendable {
     private mutating func forget(_ entry: Entry) {
         count -= 1
         bytes -= min(bytes, UInt64(entry.payloadSize))
-        if entry.expiry != .max, !entry.flags.contains(.expired) { expiring -= 1 }
-        if entry.flags.contains(.hasCopies) { apply(duplicates.markGone(entry.sequence, window: window)) }
+        if entry.expiry != .max, !entry.flags.contains(.expired) { extras.value.expiring -= 1 }
+        if entry.flags.contains(.hasCopies) { apply(extras.value.duplicates.markGone(entry.sequence, window: window)) }
     }
 
     private func oldestPartition() -> Int? {
@@ -315,7 +332,7 @@ struct MessageIndex: Sendable {
                 expired.append(entry)
             }
         }
-        expiring -= expired.count
+        extras.value.expiring -= expired.count
         return expired
     }
 
@@ -330,7 +347,7 @@ struct MessageIndex: Sendable {
     /// Removes old versions of rows whose replacement is durable, and returns them.
     mutating func dropSuperseded(durable through: UInt64) -> [Entry] {
         var sequences: [Int: Set<UInt64>] = [:]
-        for location in rows.removeSuperseded(durable: through, of: count) {
+        for location in extras.value.rows.removeSuperseded(durable: through, of: count) {
             sequences[location.partition, default: []].insert(location.sequence)
         }
         var dropped: [Entry] = []
@@ -367,7 +384,8 @@ struct MessageIndex: Sendable {
     /// Forgets the ids of dropped messages once they outnumber the ids of retained messages.
     mutating func pruneDuplicates() {
         guard hasMostlyDroppedIDs else { return }
-        duplicates.prune { [partitions] copy in partitions[copy.partition].index(of: copy.sequence) != nil }
+        extras.value.duplicates.prune { [partitions] copy in partitions[copy.partition].index(of: copy.sequence) != nil
+        }
     }
 
     /// Removes empty partitions for which `isForgotten` returns true.
@@ -375,19 +393,19 @@ struct MessageIndex: Sendable {
         let before = partitions.map(\.partition)
         let kept = partitions.filter { !($0.isEmpty && isForgotten($0)) }
         guard kept.count < partitions.count else { return }
-        partitions = []
-        numbers = [:]
+        partitions = SmallArray()
+        extras.value.numbers = [:]
         for partition in kept { restore(partition) }
         // The other indexes refer to partitions by number.
         var renumbering: [Int: Int] = [:]
         for (old, partition) in before.enumerated() { renumbering[old] = number(known: partition) }
-        duplicates.renumber(renumbering)
-        rows.renumber(renumbering)
+        extras.value.duplicates.renumber(renumbering)
+        extras.value.rows.renumber(renumbering)
     }
 }
 
 extension MessageIndex {
-    /// Encodes the index. ``init(from:deduplication:)`` reads it.
+    /// Encodes the index. ``init(from:empty:)`` reads it.
     func encode(into writer: inout ByteWriter) {
         writer.varint(UInt64(partitions.count))
         for partition in partitions { partition.encode(into: &writer) }
@@ -396,16 +414,19 @@ extension MessageIndex {
         rows.encode(into: &writer)
     }
 
-    init(from reader: inout ByteReader, deduplication: Deduplication) throws(FormatError) {
-        self.init(deduplication: deduplication)
+    init(from reader: inout ByteReader, empty: MessageIndex) throws(FormatError) {
+        self = empty
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             restore(try PartitionIndex(from: &reader))
         }
         count = try reader.count(upTo: .max)
         bytes = try reader.ordinal()
-        expiring = try reader.count(upTo: count)
+        let expiring = try reader.count(upTo: count)
         guard count == partitions.reduce(0, { $0 + $1.count }) else { throw .invalid("number of messages") }
-        duplicates = try DuplicateIndex(from: &reader, origins: partitions.map(\.partition.origin))
-        rows = try RowIndex(from: &reader, partitions: partitions.count)
+        let duplicates = try DuplicateIndex(from: &reader, origins: partitions.map(\.partition.origin))
+        let rows = try RowIndex(from: &reader, partitions: partitions.count)
+        if expiring > 0 { extras.value.expiring = expiring }
+        if duplicates.allocatedCount > 0 { extras.value.duplicates = duplicates }
+        if !rows.isEmpty { extras.value.rows = rows }
     }
 }

@@ -16,7 +16,7 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// The numbers of the elements that are in blocks. The first block may also contain removed elements.
     private var packed = 0..<0
     /// The newest elements, which are not compressed yet.
-    private var tail: [Element] = []
+    private var tail = SmallArray<Element>()
 
     package init() {}
 
@@ -103,7 +103,7 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// - Parameter keepingRest: whether elements left over after filling a block stay in the tail.
     private mutating func packTail(keepingRest: Bool) {
         guard !tail.isEmpty else { return }
-        var rest = tail[...]
+        var rest = ArraySlice(tail)
         if let last = blocks.last, last.numbers.count < Self.blockSize {
             let kept = last.numbers.clamped(to: packed).count
             rest = Self.unpack(blocks.removeLast()).suffix(kept) + rest
@@ -114,7 +114,7 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
             append(PackedBlock(rows), count: rows.count)
             rest = rest.dropFirst(rows.count)
         } while !rest.isEmpty && !keepingRest
-        tail = Array(rest)
+        tail = SmallArray(rest)
     }
 
     private mutating func append(_ rows: PackedBlock, count: Int) {

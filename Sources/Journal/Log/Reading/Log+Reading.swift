@@ -28,7 +28,7 @@ extension Log {
         guard !isAhead(read) else { return nil }
         enforceRetention(on: key, at: now)
         // Work on a local copy while reading the page, so that newly found damage is stored once at the end.
-        var topic = topics[key] ?? MessageIndex(deduplication: deduplication)
+        var topic = topics[key] ?? emptyIndex
         var page: TopicPage
         var damaged: [(partition: Int, sequence: UInt64)] = []
         var reader = RecordReader(log: self, ring: topic.ring, defersDiskReads: defersDiskReads)
