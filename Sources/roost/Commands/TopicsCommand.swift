@@ -29,13 +29,16 @@ struct TopicsCommand: AsyncParsableCommand {
                 if let after { path += "&after=\(pathSegment(after))" }
                 let answer = try await rest.call(.GET, path)
                 let topics = answer["topics"]?.elements() ?? []
-                if client.json { writeLine(answer.bytes) }
-                rows += topics.map { topic in
-                    ["name", "kind", "durability", "owner", "created"].map { topic[$0]?.string ?? "" }
+                if client.json {
+                    writeLine(answer.bytes)
+                } else {
+                    rows += try topics.map { topic in
+                        try topic.fields(["name", "kind", "durability", "owner", "created"]).map { $0?.string ?? "" }
+                    }
                 }
                 after = answer["more"]?.bool == true ? topics.last?["name"]?.string : nil
             } while after != nil
-            if !client.json { for line in table(rows) { writeLine(line) } }
+            if !client.json { writeLine(table(rows).joined(separator: "\n")) }
         }
     }
 
