@@ -14,6 +14,8 @@ package struct CatchUpBuffer {
 
     package init() {}
 
+    var hasReaders: Bool { readerCount > 0 }
+
     /// Registers a reader. If it is the first reader, the buffer starts to keep the messages after `sequence`.
     package mutating func addReader(after sequence: UInt64) {
         if readerCount == 0 { floor = sequence }
@@ -28,7 +30,7 @@ package struct CatchUpBuffer {
 
     /// Adds a message if there is a reader. Drops the oldest messages when the buffer exceeds the configured limits.
     package mutating func append(_ item: Sequenced, within settings: ShardSettings) {
-        guard readerCount > 0 else { return }
+        guard hasReaders else { return }
         messages.append(item)
         bytes += item.record.payloadCount
         while messages.count > settings.recentMessages || bytes > settings.recentBytes,

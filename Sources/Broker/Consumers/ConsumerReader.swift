@@ -52,9 +52,9 @@ struct ConsumerReader {
     }
 
     /// Moves to the end of a topic, unless the consumer is behind in it.
-    mutating func advance(to heads: Cursor, in topic: TopicName) {
-        guard keepsCursors, !isBehind(in: topic) else { return }
-        merge(heads, in: topic)
+    mutating func advance(to heads: Heads, in topic: TopicName) {
+        guard keepsCursors, !heads.isEmpty, !isBehind(in: topic) else { return }
+        heads.merge(into: &cursors[topic, default: Cursor()])
     }
 
     private mutating func merge(_ cursor: Cursor, in topic: TopicName) {
@@ -101,7 +101,7 @@ struct ConsumerReader {
             }
         }
         endBacklog(of: name, &topics)
-        advance(to: topics[topic].heads, in: name)
+        advance(to: topics[topic].delivered, in: name)
         if !keepsCursors, topics[topic].covers(cursors[name] ?? Cursor()) { cursors[name] = nil }
         return rest
     }

@@ -13,7 +13,7 @@ extension Shard {
             if !consumer.isOpen {
                 consumer.reader.catchUp(in: name)
             } else if isReadable, consumer.window.room > 0 {
-                consumer.reader.advance(to: topics[topic].heads, in: name)
+                consumer.reader.advance(to: topics[topic].delivered, in: name)
                 append(item, to: consumer, &turn)
             } else if isReadable || consumer.key.isGroup {
                 consumer.reader.fallBehind(before: item, message, heads: topics[topic].heads)
@@ -26,7 +26,7 @@ extension Shard {
     mutating func updateConsumers(of topic: TopicIndex, isNew: Bool, _ turn: inout Turn) {
         let name = topics[topic].name
         // Messages can arrive before the record that creates their topic.
-        let hasBacklog = isNew && !topics[topic].heads.isEmpty
+        let hasBacklog = isNew && !topics[topic].delivered.isEmpty
         if hasBacklog, name == .consumers { directory?.load(topics, &turn) }
         for consumer in consumers.reading(name) {
             for match in consumer.subscriptions.matching(name) {
@@ -133,7 +133,7 @@ extension Shard {
         guard now.monotonic < consumer.reader.waitsUntil, partition.generation > deletedGeneration(of: name) else {
             return false
         }
-        if let state = topics[name], state.heads[partition] >= offset || state.definition.durability == .memory {
+        if let state = topics[name], state.delivered[partition] >= offset || state.definition.durability == .memory {
             return false
         }
         return !holdsCompleteRuns(of: Cursor([partition: Cursor.completeOffset]))
@@ -181,7 +181,7 @@ extension Shard {
                 continue
             }
             if found == nil, let state = topics[delivery.topic], state.definition.kind == .stream {
-                let reason: Gap.Reason = state.heads[delivery.partition] < delivery.offset ? .lost : .expired
+                let reason: Gap.Reason = state.delivered[delivery.partition] < delivery.offset ? .lost : .expired
                 let gap = Gap(partition: delivery.partition, from: delivery.offset, to: delivery.offset, reason: reason)
                 report(gap, in: delivery.topic, to: consumer, &turn)
             }

@@ -217,7 +217,7 @@ extension Shard {
             switch scan {
             case .start:
                 guard consumer.key.isGroup || mayRead(topic, consumer) else { continue }
-                consumer.reader.advance(to: topics[topic].heads, in: name)
+                consumer.reader.advance(to: topics[topic].delivered, in: name)
             case .resume: consumer.reader.catchUp(in: name)
             case .forget: if consumer.subscriptions.matching(name).isEmpty { consumer.reader.forget(name, &topics) }
             }

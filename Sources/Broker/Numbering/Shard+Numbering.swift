@@ -59,7 +59,7 @@ extension Shard {
             return turn.refuse(.topicUnknown(name), connection, reference)
         }
         let issuer = Partition(origin: location.origin, generation: generation)
-        let newest = Bookmark(issuer: issuer, number: topic.heads.messageCount)
+        let newest = Bookmark(issuer: issuer, number: topic.delivered.messageCount)
         turn.answer(.numbered(NumberedPage(page, newest: newest)), connection, reference)
     }
 
@@ -70,8 +70,8 @@ extension Shard {
         if topics[topic].followerCount > 0, !peers.runs.isEmpty {
             numbering.reports.append(partition, message.offset, to: topics[topic], &turn)
         }
-        let added = message.offset.subtractingWithSaturation(topics[topic].heads[partition])
-        return item.numbered(topics[topic].heads.messageCount.addingWithSaturation(added))
+        let added = message.offset.subtractingWithSaturation(topics[topic].delivered[partition])
+        return item.numbered(topics[topic].delivered.messageCount.addingWithSaturation(added))
     }
 
     // MARK: Bookmarks of other runs

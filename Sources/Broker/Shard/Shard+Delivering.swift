@@ -17,7 +17,7 @@ extension Shard {
                 topics[topic].definition.generation == message.generation
             else { continue }
             deliver(item, message, topic, &turn)
-            let needsFollowUp = !topics[topic].silent.isEmpty || !topics[topic].selective.isEmpty
+            let needsFollowUp = topics[topic].hasSilent || topics[topic].hasSelective
             if needsFollowUp, touched.last != topic { touched.append(topic) }
         }
         for topic in touched where topics[ifKnown: topic] != nil {
@@ -35,7 +35,7 @@ extension Shard {
         _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         let partition = item.record.partition(of: message)
-        let head = topics[topic].heads[partition]
+        let head = topics[topic].delivered[partition]
         guard message.offset > head else { return }
         let item = topics[topic].isNumbered ? numbered(item, message, topic, &turn) : item
         if tracing.isWatching { trace(item, message, topic, &turn) }
@@ -50,9 +50,9 @@ extension Shard {
             let gap = Gap(partition: partition, from: head + 1, to: lost, reason: jumpReason(topic))
             handleMissingOffsets(gap, topic, &turn)
         }
-        topics[topic].heads.advance(partition, to: message.offset)
+        topics[topic].delivered.advance(partition, to: message.offset)
         topics[topic].lastSequence = item.sequence
-        topics[topic].recent.append(item, within: settings)
+        topics[topic].appendToRecent(item, within: settings)
         if !groups.isEmpty || topics[topic].holdsGroups { groups.offer(item, message, &topics, &turn) }
         if topics[topic].holdsConsumers { directory?.merge(item, &turn) }
         if consumers.hasFilters { offerToConsumers(item, message, topic, &turn) }
@@ -71,7 +71,7 @@ extension Shard {
                 turn.emit(.fanOut(list, item))
             }
         }
-        guard !topics[topic].selective.isEmpty else { return }
+        guard topics[topic].hasSelective else { return }
         var selected = SelectedMessage(message)
         for connection in topics[topic].selective {
             guard let sessionIndex = sessions.index(of: connection),
@@ -210,7 +210,7 @@ extension Shard {
 
     /// Sends a cursor notice to the topic's live list, so that its subscribers advance past silent messages.
     mutating func sendListCursor(_ topic: TopicIndex, _ turn: inout Turn) {
-        guard !topics[topic].silent.offsets.isEmpty else { return }
+        guard topics[topic].hasSilent else { return }
         let silent = topics[topic].silent
         topics[topic].silent = Cursor()
         guard let list = topics[topic].list else { return }

@@ -70,7 +70,7 @@ extension Shard {
 
     private mutating func followFromBeginning(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         // Messages can reach this node before the creation of their topic.
-        guard !topics[topic].heads.offsets.isEmpty else { return follow(sessionIndex, topic, from: Cursor(), &turn) }
+        guard !topics[topic].delivered.isEmpty else { return follow(sessionIndex, topic, from: Cursor(), &turn) }
         let stage = TopicFeed.Stage.reading(TopicFeed.Reading(cursor: Cursor(), after: 0))
         let feed = TopicFeed(selectors: selectors(sessionIndex, topics[topic].name), stage: stage)
         startFeed(feed, sessionIndex, topic, &turn)

@@ -308,10 +308,10 @@ extension Shard {
         guard case .cursor(let cursor) = start else { return nil }
         let state = topics[topic]
         let partition = Partition(origin: own, generation: state.definition.generation)
-        guard cursor[partition] > state.heads[partition] else { return nil }
+        guard cursor[partition] > state.delivered[partition] else { return nil }
         return .invalidMessage(
             "\"since\" of topic \"\(state.name)\" names offset \(cursor[partition]) of partition \(partition), whose last "
-                + "offset is \(state.heads[partition]): subscribe without \"since\", or from the beginning")
+                + "offset is \(state.delivered[partition]): subscribe without \"since\", or from the beginning")
     }
 
     /// Advances the heads past offsets that no loop will deliver. These messages were published to a memory topic
@@ -319,7 +319,7 @@ extension Shard {
     private mutating func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
         let generation = topics[topic].definition.generation
         for (partition, offset) in heads.offsets where partition.generation == generation {
-            topics[topic].heads.advance(partition, to: offset)
+            topics[topic].delivered.advance(partition, to: offset)
         }
     }
 

@@ -16,7 +16,8 @@ struct TopicNames {
         guard pieces[piece].count > Self.pieceLimit else { return }
         let half = pieces[piece].count / 2
         pieces.insert(Array(pieces[piece][half...]), at: piece + 1)
-        pieces[piece].removeSubrange(half...)
+        // Copy the first half too, to free its spare capacity.
+        pieces[piece] = Array(pieces[piece][..<half])
     }
 
     mutating func remove(_ name: TopicName) {

@@ -1,26 +1,19 @@
 import Model
 
 /// What one event loop knows about a topic.
+///
+/// Every loop has this for every topic, so it must stay small. What only topics with readers need is in `Audience`.
 struct TopicState {
     var definition: TopicDefinition
-    /// The last offset of each partition that this loop has delivered.
-    var heads: Cursor
+    /// nil while nobody on this loop reads the topic.
+    private var audience: Boxed<Audience>?
     /// The local sequence number of the last message that this loop has delivered.
     var lastSequence: UInt64
     /// The local sequence number of the last change to the topic's retained message; 0 if there was none since the node
     /// started.
     var retainedSequence: UInt64 = 0
-    /// The list of live receivers that get every message; nil if there are none.
-    var list: ListID?
-    var listedCount = 0
-    /// The live receivers for which the shard checks each message.
-    var selective = ConnectionList()
-    /// All sessions that follow the topic, no matter how they get its messages.
-    private var followers: Set<SessionIndex> = []
-    /// The most recent messages. They are kept only while someone reads from the log.
-    var recent = CatchUpBuffer()
-    /// The offsets of silent messages that have not yet been reported to the receivers in `list`.
-    var silent = Cursor()
+    /// The last offset of each partition that this loop has delivered.
+    var delivered: Heads
     /// Whether some messages are visible to only some of the topic's readers. This is true for tables with rows that
     /// have restricted readers, and for reports about schedules.
     var isRestricted: Bool
@@ -33,6 +26,95 @@ struct TopicState {
 
     var name: TopicName { definition.name }
 
+    /// Builds a cursor from ``delivered``. This allocates memory.
+    var heads: Cursor { delivered.cursor }
+
+    init(_ definition: TopicDefinition, heads: Cursor, lastSequence: UInt64) {
+        self.definition = definition
+        delivered = Heads(heads)
+        self.lastSequence = lastSequence
+        holdsGroups = definition.name == GroupRecord.topic
+        holdsConsumers = definition.name == .consumers
+        isRestricted = definition.name.text == ScheduleReport.topic
+    }
+
+    /// Whether this loop has delivered every message up to `cursor`. Ignores runs that the cursor marks as completely
+    /// read.
+    func covers(_ cursor: Cursor) -> Bool {
+        cursor.offsets.allSatisfy { $0.value <= delivered[$0.key] || cursor.isComplete($0.key) }
+    }
+
+    /// Whether `cursor` contains everything that this loop has delivered.
+    func isCovered(by cursor: Cursor) -> Bool { delivered.isCovered(by: cursor) }
+}
+
+// The readers of the topic on this loop.
+extension TopicState {
+    private struct Audience {
+        var list: ListID?
+        var listedCount = 0
+        var selective = ConnectionList()
+        var followers: Set<SessionIndex> = []
+        var recent = CatchUpBuffer()
+        var silent = Cursor()
+
+        var isEmpty: Bool {
+            followers.isEmpty && list == nil && listedCount == 0 && selective.isEmpty && !recent.hasReaders
+                && silent.isEmpty
+        }
+    }
+
+    /// Allocates the audience for a change, and frees it if the change leaves it empty.
+    private var editedAudience: Audience {
+        get { audience?.value ?? Audience() }
+        _modify {
+            if audience == nil { audience = Boxed(Audience()) }
+            defer { if audience!.value.isEmpty { audience = nil } }
+            yield &audience!.value
+        }
+    }
+
+    /// The list of live receivers that get every message; nil if there are none.
+    var list: ListID? {
+        get { audience?.value.list }
+        set { editedAudience.list = newValue }
+    }
+
+    var listedCount: Int {
+        get { audience?.value.listedCount ?? 0 }
+        set { editedAudience.listedCount = newValue }
+    }
+
+    /// The live receivers for which the shard checks each message.
+    var selective: ConnectionList {
+        get { audience?.value.selective ?? ConnectionList() }
+        _modify { yield &editedAudience.selective }
+    }
+
+    var hasSelective: Bool { audience?.value.selective.isEmpty == false }
+
+    /// The offsets of silent messages that have not yet been reported to the receivers in `list`.
+    var silent: Cursor {
+        get { audience?.value.silent ?? Cursor() }
+        _modify { yield &editedAudience.silent }
+    }
+
+    var hasSilent: Bool { audience?.value.silent.isEmpty == false }
+
+    /// The most recent messages. They are kept only while someone reads from the log.
+    var recent: CatchUpBuffer { audience?.value.recent ?? CatchUpBuffer() }
+
+    mutating func addReader(after sequence: UInt64) { editedAudience.recent.addReader(after: sequence) }
+
+    mutating func removeReader() { editedAudience.recent.removeReader() }
+
+    mutating func appendToRecent(_ item: Sequenced, within settings: ShardSettings) {
+        if audience?.value.recent.hasReaders == true { editedAudience.recent.append(item, within: settings) }
+    }
+
+    /// All sessions that follow the topic, no matter how they get its messages.
+    private var followers: Set<SessionIndex> { audience?.value.followers ?? [] }
+
     var followerCount: Int { followers.count }
 
     /// The sessions that follow the topic, in order.
@@ -44,25 +126,7 @@ struct TopicState {
     /// Returns at most `limit` of the sessions that follow the topic.
     func followers(upTo limit: Int) -> [SessionIndex] { followers.prefix(limit).sorted() }
 
-    mutating func addFollower(_ session: SessionIndex) { followers.insert(session) }
+    mutating func addFollower(_ session: SessionIndex) { editedAudience.followers.insert(session) }
 
-    mutating func removeFollower(_ session: SessionIndex) { followers.remove(session) }
-
-    init(_ definition: TopicDefinition, heads: Cursor, lastSequence: UInt64) {
-        self.definition = definition
-        self.heads = heads
-        self.lastSequence = lastSequence
-        holdsGroups = definition.name == GroupRecord.topic
-        holdsConsumers = definition.name == .consumers
-        isRestricted = definition.name.text == ScheduleReport.topic
-    }
-
-    /// Whether this loop has delivered every message up to `cursor`. Ignores runs that the cursor marks as completely
-    /// read.
-    func covers(_ cursor: Cursor) -> Bool {
-        cursor.offsets.allSatisfy { $0.value <= heads[$0.key] || cursor.isComplete($0.key) }
-    }
-
-    /// Whether `cursor` contains everything that this loop has delivered.
-    func isCovered(by cursor: Cursor) -> Bool { heads.offsets.allSatisfy { $0.value <= cursor[$0.key] } }
+    mutating func removeFollower(_ session: SessionIndex) { editedAudience.followers.remove(session) }
 }

@@ -10,7 +10,7 @@ package struct TopicIndex: Hashable, Comparable {
 /// The topics that one event loop knows, and how far it has delivered their messages.
 package struct Topics {
     private var states: [TopicState?] = []
-    private var indexes: [TopicName: TopicIndex] = [:]
+    private var indexes = CompactDictionary<TopicName, TopicIndex>()
     /// The names of the topics, in order.
     private(set) var names = TopicNames()
     /// The number of topics that each user owns.
@@ -125,7 +125,7 @@ package struct Topics {
     }
 
     /// Registers a reader of the log. The most recent messages are kept while there is a reader.
-    package mutating func addReader(of topic: TopicIndex) { self[topic].recent.addReader(after: deliveredThrough) }
+    package mutating func addReader(of topic: TopicIndex) { self[topic].addReader(after: deliveredThrough) }
 
-    package mutating func removeReader(of topic: TopicIndex) { self[topic].recent.removeReader() }
+    package mutating func removeReader(of topic: TopicIndex) { self[topic].removeReader() }
 }
