@@ -15,3 +15,10 @@ fail() {
   for way in "$@"; do printf '       %s\n' "$way" >&2; done
   exit 1
 }
+
+# If the first argument asks for help, prints the comment at the top of the tool and exits. Arguments: the tool's own.
+help_if_asked() {
+  case ${1:-} in -h | --help) ;; *) return 0 ;; esac
+  sed -n '1d; /^#/!q; s/^# \?//p' "Tools/${0##*/}"
+  exit 0
+}
