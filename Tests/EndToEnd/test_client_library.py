@@ -446,6 +446,8 @@ WRONG = {
     "roost.history(topic, 50)": ["must be an object"],
     "roost.publish(topic, 1, say)": ["must be an object"],
     "roost.publish(topic, new Uint8Array(2))": ["base64"],
+    "roost.publish(topic, new ArrayBuffer(2))": ["base64"],
+    "roost.publish(topic, new Blob([]))": ["base64"],
     "roost.subscribe(topic, say, { since: 50 })": ['"since"', '"last"'],
     "roost.consume(topic, 'group')": ["must be a function"],
     "roost.respond(topic)": ["must be a function"],

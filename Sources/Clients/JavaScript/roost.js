@@ -124,7 +124,8 @@ export class Roost {
 
   async publish(topicName, message, options = {}) {
     check(options, "ack, messageId, event, key, ttl, timeout, readers, encoding, headers, except");
-    if (ArrayBuffer.isView(message)) throw invalid('Use encoding: "base64" for bytes.');
+    const isBinary = ArrayBuffer.isView(message) || message instanceof ArrayBuffer || message instanceof Blob;
+    if (isBinary) throw invalid('Use encoding: "base64" for bytes.');
     const { timeout = PUBLISH_LIMIT_MS, ...given } = options;
     const attributes = { topicName, message, ack: "accepted", messageId: randomId(), ...given };
     try {
