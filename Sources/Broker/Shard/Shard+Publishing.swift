@@ -16,6 +16,12 @@ struct PublishBatch {
         /// Why the message was refused; nil if it is in `drafts`.
         var refusal: Refusal?
     }
+
+    /// Reserves room for a run of publishes. The room is limited, because another request may end the run at once.
+    mutating func reserve(forUpTo count: Int) {
+        drafts.reserveCapacity(min(count, 32))
+        entries.reserveCapacity(min(count, 32))
+    }
 }
 
 extension Shard {
@@ -122,7 +128,7 @@ extension Shard {
     mutating func check(
         _ publish: Command.Publish, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> Refusal? {
-        if let refusal = admit(.publish(publish), sessionIndex, at: turn.now) { return refusal }
+        if let refusal = admitRequest(sessionIndex, at: turn.now) { return refusal }
         guard publish.headers.count <= MessageMetadata.headerLimit else {
             return .invalidMessage(
                 "the message has \(publish.headers.count) headers; it may have at most \(MessageMetadata.headerLimit)")

@@ -21,6 +21,7 @@ extension Shard {
             guard let sessionIndex = sessions.index(of: connection) else { continue }
             if pacing.charge(connection, &turn) { counters[.holds] += 1 }
             if case .publish(let publish) = request.command {
+                if publishes.entries.isEmpty { publishes.reserve(forUpTo: requests.count) }
                 stage(publish, request.reference, sessionIndex, &publishes, &turn)
             } else {
                 sequence(&publishes, &turn)
@@ -99,14 +100,17 @@ extension Shard {
     mutating func admit(_ command: Command, _ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
         switch command {
         case .ping, .close, .refuse, .assume: return nil
-        default: break
-        }
-        if sessions[sessionIndex].pendingCount >= settings.pendingRequestsPerConnection { return .rateLimited }
-        if case .authenticate = command {
+        case .authenticate:
             // An unauthenticated client can have only one token checked at a time.
-            return sessions[sessionIndex].isUnauthenticated && sessions[sessionIndex].pendingCount > 0
-                ? .rateLimited : nil
+            let limit = sessions[sessionIndex].isUnauthenticated ? 1 : settings.pendingRequestsPerConnection
+            return sessions[sessionIndex].pendingCount < limit ? nil : .rateLimited
+        default: return admitRequest(sessionIndex, at: now)
         }
+    }
+
+    /// Returns a refusal if the session has too many pending requests, or no valid authentication.
+    mutating func admitRequest(_ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
+        if sessions[sessionIndex].pendingCount >= settings.pendingRequestsPerConnection { return .rateLimited }
         if sessions[sessionIndex].isUnauthenticated { return .authenticationRequired }
         if let expiry = sessions[sessionIndex].principal.expiry, expiry <= now.wall { return .authenticationExpired }
         return nil

@@ -8,9 +8,9 @@ package enum LiveCommands {
     static func commands(in message: LiveMessage) throws(Refusal) -> [Command] {
         let attributes = LiveAttributes(view: message.attributes)
         switch message.method {
+        case "publish", "new-message": return try publish(attributes, hasID: message.id != nil)
         case "subscribe": return [try subscribe(attributes)]
         case "unsubscribe": return [.unsubscribe(try attributes.filters())]
-        case "publish", "new-message": return try publish(attributes, hasID: message.id != nil)
         case "create-topic", "create-topicName": return [try create(attributes)]
         case "destroy-topic", "destroy-topicName": return try attributes.topics().map { .destroyTopic($0) }
         case "list-topic", "list-topicName": return [try list(attributes)]
@@ -141,6 +141,7 @@ package enum LiveCommands {
             }
             publish.isFromDatabase = true
         }
+        guard topics.count > 1 else { return [.publish(publish)] }
         return topics.map { topic in
             publish.topic = topic
             return .publish(publish)

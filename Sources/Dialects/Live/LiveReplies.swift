@@ -23,7 +23,7 @@ enum LiveReplies {
     /// Encodes a successful response. `body` writes its data.
     static func success(_ reference: RequestReference, _ body: (inout JSONWriter) -> Void) -> [UInt8] {
         var writer = responseStart(reference, isOK: true)
-        writer.key("data")
+        writer.verbatim(#","data":"#)
         body(&writer)
         writer.endObject()
         return writer.bytes
@@ -76,7 +76,7 @@ enum LiveReplies {
             writer.string(filter.text)
         case .published(_, let receipt, let acknowledgement):
             LiveEvents.writePosition(receipt.partition, receipt.offset, receipt.time, to: &writer)
-            writer.key("ack")
+            writer.verbatim(#","ack":"#)
             writer.string(acknowledgement.rawValue)
         case .topicCreated(let definition): name(definition.name, "created", to: &writer)
         case .topicDestroyed(let topic): name(topic, "destroyed", to: &writer)

@@ -24,13 +24,20 @@ package struct LoopMailboxes: Sendable {
     package var isFull: Bool { boxes.contains { $0.bytes > Self.limit } }
 
     /// Adds a batch to every mailbox. Returns the loops that must be woken because their mailbox was empty.
-    package mutating func append(_ batch: [Sequenced]) -> [Int] {
+    ///
+    /// - Parameter caller: the loop that adds the batch. It is awake, so it is never in the result.
+    package mutating func append(_ batch: [Sequenced], from caller: Int? = nil) -> [Int] {
         guard !batch.isEmpty else { return [] }
         let cost = Self.cost(of: batch)
         var woken: [Int] = []
         for loop in boxes.indices {
-            if boxes[loop].records.isEmpty { woken.append(loop) }
-            boxes[loop].records.append(contentsOf: batch)
+            if boxes[loop].records.isEmpty {
+                if loop != caller { woken.append(loop) }
+                // Share the batch's storage instead of copying it.
+                boxes[loop].records = batch
+            } else {
+                boxes[loop].records.append(contentsOf: batch)
+            }
             boxes[loop].bytes += cost
         }
         return woken

@@ -64,6 +64,8 @@ package enum TopicNameError: Error, Equatable, Sendable, CustomStringConvertible
     fileprivate static func first(in text: String, allowing wildcards: String) -> TopicNameError? {
         if text.isEmpty { return .empty }
         if text.utf8.count > TopicName.maximumLength { return .tooLong(bytes: text.utf8.count) }
+        // Most names need no decoding: all ASCII characters from "-" to "~" are allowed.
+        if text.utf8.allSatisfy({ (UInt8(ascii: "-")...UInt8(ascii: "~")).contains($0) }) { return nil }
         for scalar in text.unicodeScalars {
             if scalar.value < 0x20 || (0x7F...0x9F).contains(scalar.value) { return .forbidden(scalar) }
             if scalar == "," || scalar == "+" || scalar == "#", !wildcards.unicodeScalars.contains(scalar) {

@@ -216,7 +216,7 @@ package final class FrontLoop {
         let now = settings.clock()
         turn.startSlice(at: now.monotonic)
         let (batch, hasMore) = ledger.drainMailbox(atMost: DeliveryTurn.slice)
-        shard.deliver(batch, at: now, into: &effects)
+        if !batch.isEmpty { shard.deliver(batch, at: now, into: &effects) }
         executeEffects()
         let isOver = turn.end(at: settings.clock().monotonic)
         guard hasMore || isOver, !isDeliveryDue else { return }
@@ -368,6 +368,9 @@ package final class FrontLoop {
         executeEffects()
     }
 
+    /// The largest capacity of `effects` that is kept for the next input.
+    private static let keptEffects = 256
+
     /// Performs effects until there are none.
     private func executeEffects() {
         guard !isExecuting else { return }
@@ -377,6 +380,9 @@ package final class FrontLoop {
                 var batch: [ShardEffect] = []
                 swap(&batch, &effects)
                 for effect in batch { execute(effect) }
+                guard effects.isEmpty, batch.capacity <= Self.keptEffects else { continue }
+                batch.removeAll(keepingCapacity: true)
+                swap(&batch, &effects)
             }
             if shard.awaitsStorage { shard.durable(through: port.storage.awaitMore(), into: &effects) }
             if shard.awaitsReplicas {

@@ -125,6 +125,7 @@ final class WebSocketConnection: DuplexConnection {
     private func dispatch(_ events: [MessageEvent]) {
         guard connection != nil else { return }
         var requests: [(connection: ConnectionID, request: Request)] = []
+        requests.reserveCapacity(min(events.count, 32))
         // Combine the pongs of one read. Thousands of tiny frames in separate buffers would need a lot of memory.
         var pongs: [UInt8] = []
         var pongCount = 0

@@ -88,12 +88,12 @@ package final class SharedLedger: Sendable {
         let (result, woken, hasMail) = state.withLock { state in
             var batch: [Sequenced] = []
             let result = body(&state.sequencer, &batch)
-            let woken = state.mailboxes.append(batch)
+            let woken = state.mailboxes.append(batch, from: loop)
             if !batch.isEmpty { queues.enqueue(batch) }
             return (result, woken, !batch.isEmpty)
         }
         if hasMail { queues.wakeReaders(defersLog: defersWakeup) }
-        wake(woken.filter { $0 != loop })
+        wake(woken)
         return result
     }
 
@@ -187,7 +187,8 @@ package final class LoopLedger: Ledger, Sendable {
         let isSyncDeferred = !drafts.contains { $0.isAwaited }
         if isSyncDeferred { mustWakeLog.store(true, ordering: .relaxed) }
         return shared.sequence(from: loop, defersWakeup: isSyncDeferred) { sequencer, batch in
-            drafts.map { draft in
+            batch.reserveCapacity(drafts.count)
+            return drafts.map { draft in
                 // Refuse metadata while an older node is alive. Replication to that node would stop at this message
                 // until the node is upgraded.
                 guard draft.metadata == nil || allowsMetadata else { return .failure(Self.upgradeNeeded) }
