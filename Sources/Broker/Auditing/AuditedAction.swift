@@ -83,7 +83,7 @@ extension Shard {
     }
 
     /// Refuses a change and records the attempt.
-    mutating func refuse(
+    func refuse(
         _ action: AuditedAction, _ refusal: Refusal, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {

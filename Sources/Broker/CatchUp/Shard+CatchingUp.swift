@@ -3,7 +3,7 @@ import Model
 extension Shard {
     /// Called when the connection's outbound queue exceeds its limit. The session leaves the live stream and reads from
     /// the log.
-    package mutating func congested(_ connection: ConnectionID, into effects: inout [ShardEffect]) {
+    package func congested(_ connection: ConnectionID, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else { return }
@@ -27,7 +27,7 @@ extension Shard {
     }
 
     /// Called when the connection's outbound queue is below its low watermark. The session can receive more pages.
-    package mutating func drained(_ connection: ConnectionID, at now: Now, into effects: inout [ShardEffect]) {
+    package func drained(_ connection: ConnectionID, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].isCongested else { return }
@@ -41,7 +41,7 @@ extension Shard {
     }
 
     /// The answer to a `.read` effect.
-    package mutating func page(
+    package func page(
         _ id: ReadID, _ result: Result<TopicPage, Refusal>, at now: Now,
         into effects: inout [ShardEffect]
     ) {
@@ -113,7 +113,7 @@ extension Shard {
 
     /// Advances an idle reader. If the reader has caught up, it joins the live stream. Otherwise, it reads the next
     /// page.
-    mutating func continueCatchUp(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    func continueCatchUp(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let reading = reader(sessionIndex, topic), reading.read == nil, !reading.isQueued, !reading.isHeld,
             !sessions[sessionIndex].isCongested
         else { return }
@@ -124,7 +124,7 @@ extension Shard {
     }
 
     /// Starts queued reads, up to the limit of concurrent reads.
-    mutating func startReads(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    func startReads(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         while !sessions[sessionIndex].isCongested,
             let job = sessions[sessionIndex].reads.dequeue(limit: settings.catchUpsPerConnection)
         {
@@ -159,7 +159,7 @@ extension Shard {
     }
 
     /// Resumes a session's list-topics requests, which were paused so that other sessions could run.
-    mutating func listingIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
+    func listingIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
         guard let sessionIndex = sessions.index(of: connection) else { return }
         sessions[sessionIndex].reads.resetCheckedNames()
         startReads(sessionIndex, &turn)
@@ -167,7 +167,7 @@ extension Shard {
 
     /// Starts the read for a request. The request may have waited in the queue, so the topic and the permission to read
     /// it are checked again.
-    private mutating func start(
+    private func start(
         _ read: TopicRead, for purpose: ReadPurpose, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
@@ -184,7 +184,7 @@ extension Shard {
         turn.emit(.read(id, read))
     }
 
-    private mutating func read(
+    private func read(
         _ name: TopicName, _ generation: UInt32, _ mode: TopicRead.Mode, for purpose: ReadPurpose,
         _ sessionIndex: SessionIndex,
         _ turn: inout Turn
@@ -202,7 +202,7 @@ extension Shard {
 
     /// Moves a reader to the live stream if it has caught up, or if the topic's catch-up buffer holds all the messages
     /// that it still needs. Returns whether the reader is now live.
-    private mutating func joinLiveIfCaughtUp(
+    private func joinLiveIfCaughtUp(
         _ reading: TopicFeed.Reading, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) -> Bool {
         guard let state = topics[ifKnown: topic] else { return false }
@@ -218,7 +218,7 @@ extension Shard {
         return true
     }
 
-    private mutating func applyPage(
+    private func applyPage(
         _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         edit(sessionIndex, topic) { $0.read = nil }
@@ -236,7 +236,7 @@ extension Shard {
     }
 
     /// Updates a session's catch-up state for a topic.
-    mutating func edit(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ change: (inout TopicFeed.Reading) -> Void) {
+    func edit(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ change: (inout TopicFeed.Reading) -> Void) {
         sessions[sessionIndex].feeds[topic]?.edit(change)
     }
 }

@@ -2,7 +2,7 @@ import Model
 
 extension Shard {
     /// Delivers the messages of a page to its reader, and reports the gaps between them.
-    mutating func deliverPage(
+    func deliverPage(
         _ page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         var gaps: [Partition: ArraySlice<Gap>] = [:]
@@ -24,7 +24,7 @@ extension Shard {
     }
 
     /// Advances a reader to `cursor` without delivering the messages in between or reporting a gap.
-    mutating func skip(to cursor: Cursor, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    func skip(to cursor: Cursor, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         for (partition, offset) in cursor.sorted where offset > reader(sessionIndex, topic)?.cursor[partition] ?? .max {
             skip(partition, offset, sessionIndex, topic, &turn)
             edit(sessionIndex, topic) { $0.cursor.advance(partition, to: offset) }
@@ -33,7 +33,7 @@ extension Shard {
 
     /// Delivers one message to a reader. Missing offsets before the message are reported as a gap with the reason
     /// `jump`, or skipped silently if `jump` is nil.
-    mutating func deliverFromLog(
+    func deliverFromLog(
         _ item: Sequenced, _ sessionIndex: SessionIndex, _ topic: TopicIndex, jump: Gap.Reason?, _ turn: inout Turn
     ) {
         guard let message = item.record.message, let cursor = reader(sessionIndex, topic)?.cursor else { return }
@@ -60,7 +60,7 @@ extension Shard {
     }
 
     /// Reports a gap to a reader, excluding the part that the reader has already passed.
-    mutating func reportGap(_ gap: Gap, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    func reportGap(_ gap: Gap, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let seen = reader(sessionIndex, topic)?.cursor[gap.partition], gap.to > seen,
             let name = topics[ifKnown: topic]?.name
         else {

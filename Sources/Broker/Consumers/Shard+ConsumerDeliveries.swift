@@ -12,7 +12,7 @@ extension Shard {
     private static var timeoutResolution: Duration { .milliseconds(50) }
 
     /// Sends what a consumer can send now, and refills its window.
-    mutating func serve(_ consumer: Consumer, _ turn: inout Turn) {
+    func serve(_ consumer: Consumer, _ turn: inout Turn) {
         guard consumer.isOpen, session(of: consumer).map({ sessions[$0].isCongested }) != true else { return }
         let timeout = consumer.window.nextTimeout
         var budget = settings.topicsPerTurn
@@ -31,7 +31,7 @@ extension Shard {
     }
 
     /// Sends or drops the next delivery. Returns false if it must wait.
-    private mutating func send(_ delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) -> Bool {
+    private func send(_ delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard consumer.window.isOpen || delivery.guarantee == .unacknowledged else { return false }
         let deadline = consumer.options.ackTimeout.map { turn.now.monotonic + $0 } ?? .distantFuture
         guard delivery.stage == .unconfirmed else {
@@ -83,7 +83,7 @@ extension Shard {
     /// Abandons a delivery. If the client may remember the delivery's number, the node tells it to forget the number
     /// (`released`) before reusing it. Otherwise the client would mistake a later message with this number for a
     /// repeat.
-    mutating func drop(_ delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) {
+    func drop(_ delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) {
         let number = delivery.id.number
         if delivery.guarantee == .exactlyOnce, delivery.wasSent || delivery.item == nil {
             consumer.window.setStage(.received, of: number)
@@ -100,7 +100,7 @@ extension Shard {
         turn.send(.returned(assignment, isCompleted: isCompleted), to: assignment.dispatcher)
     }
 
-    mutating func redeliverOverdue(_ consumer: Consumer, _ turn: inout Turn) {
+    func redeliverOverdue(_ consumer: Consumer, _ turn: inout Turn) {
         for delivery in consumer.window.takeOverdue(at: turn.now.monotonic) {
             if let member = delivery.member { sharing[consumer.key]?.unassign(from: member) }
             // Do not requeue a message from a group. The group has the same timeout, and redelivers the message itself.
@@ -117,7 +117,7 @@ extension Shard {
 
     // MARK: Commands
 
-    mutating func acknowledge(_ number: UInt16, of consumer: Consumer, _ turn: inout Turn) throws(Refusal) {
+    func acknowledge(_ number: UInt16, of consumer: Consumer, _ turn: inout Turn) throws(Refusal) {
         guard consumer.window[number]?.wasSent == true else {
             throw .invalidMessage("no delivery with the number \(number) is waiting for an acknowledgement")
         }
@@ -125,7 +125,7 @@ extension Shard {
         serve(consumer, &turn)
     }
 
-    mutating func confirmReceipt(_ number: UInt16, of consumer: Consumer, _ turn: inout Turn) throws(Refusal) {
+    func confirmReceipt(_ number: UInt16, of consumer: Consumer, _ turn: inout Turn) throws(Refusal) {
         guard let delivery = consumer.window[number], delivery.wasSent, delivery.guarantee == .exactlyOnce else {
             throw .invalidMessage("no exactly-once delivery with the number \(number) is in flight")
         }
@@ -138,7 +138,7 @@ extension Shard {
         }
     }
 
-    mutating func enqueue(
+    func enqueue(
         _ item: Sequenced, _ guarantee: DeliveryGuarantee, tag: [UInt8], for consumer: Consumer, _ turn: inout Turn
     ) throws(Refusal) {
         guard let message = item.record.message else { preconditionFailure("protocols enqueue only messages") }

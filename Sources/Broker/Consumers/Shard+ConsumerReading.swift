@@ -4,7 +4,7 @@ import Model
 
 extension Shard {
     /// Offers the latest message of a topic to the consumers that read it.
-    mutating func offerToConsumers(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) {
+    func offerToConsumers(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) {
         let (name, partition) = (message.topic, item.record.partition(of: message))
         for consumer in consumers.reading(name) {
             guard !consumer.reader.isBehind(in: name), !consumer.reader.hasRead(message.offset, of: partition, in: name)
@@ -23,7 +23,7 @@ extension Shard {
     }
 
     /// Updates the consumers of a topic that was created or changed.
-    mutating func updateConsumers(of topic: TopicIndex, isNew: Bool, _ turn: inout Turn) {
+    func updateConsumers(of topic: TopicIndex, isNew: Bool, _ turn: inout Turn) {
         let name = topics[topic].name
         // Messages can arrive before the record that creates their topic.
         let hasBacklog = isNew && !topics[topic].delivered.isEmpty
@@ -38,7 +38,7 @@ extension Shard {
         }
     }
 
-    mutating func removeConsumers(ofDeleted name: TopicName) {
+    func removeConsumers(ofDeleted name: TopicName) {
         if name == .consumers { directory?.tableDeleted() }
         for consumer in consumers.reading(name) { consumer.reader.forget(name, &topics) }
     }
@@ -50,7 +50,7 @@ extension Shard {
         return sharing[consumer.key]?.hasMember(where: mayShare(topic)) ?? false
     }
 
-    private mutating func append(_ item: Sequenced, to consumer: Consumer, _ turn: inout Turn) {
+    private func append(_ item: Sequenced, to consumer: Consumer, _ turn: inout Turn) {
         consumer.saves.noteProgress(&turn)
         guard !item.isSilent, let item = visibleForm(of: item, to: consumer), let message = item.record.message else {
             return
@@ -76,7 +76,7 @@ extension Shard {
 
     /// Continues reading the next topic in which a consumer is behind. Returns whether the caller can move on to
     /// another topic at once.
-    mutating func readBacklog(of consumer: Consumer, _ turn: inout Turn) -> Bool {
+    func readBacklog(of consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard let name = consumer.reader.nextTopic, !consumer.reader.isReading,
             consumer.window.room >= ConsumerLimits.readAhead / 2
         else { return false }
@@ -109,7 +109,7 @@ extension Shard {
     }
 
     /// Starts to read the message of a restored delivery. Returns false if the message no longer exists.
-    mutating func loadMessage(of delivery: PendingDelivery, _ consumer: Consumer, _ turn: inout Turn) -> Bool {
+    func loadMessage(of delivery: PendingDelivery, _ consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard !consumer.reader.isReading else { return true }
         let (name, partition) = (delivery.topic, delivery.partition)
         let wanted = consumer.window.unloaded(like: delivery)
@@ -139,7 +139,7 @@ extension Shard {
         return !holdsCompleteRuns(of: Cursor([partition: Cursor.completeOffset]))
     }
 
-    private mutating func read(
+    private func read(
         _ topic: TopicIndex, _ mode: TopicRead.Mode, for purpose: ConsumerReader.Purpose, _ consumer: Consumer,
         _ turn: inout Turn
     ) {
@@ -153,7 +153,7 @@ extension Shard {
         turn.emit(.read(id, read))
     }
 
-    mutating func page(_ read: ReadID, _ result: Result<TopicPage, Refusal>, for id: ConsumerID, _ turn: inout Turn) {
+    func page(_ read: ReadID, _ result: Result<TopicPage, Refusal>, for id: ConsumerID, _ turn: inout Turn) {
         guard let consumer = consumers[id], let purpose = consumer.reader.readEnded(read) else { return }
         guard case .success(let page) = result else { return retry(consumer, after: settings.groupRetry, &turn) }
         switch purpose {
@@ -168,7 +168,7 @@ extension Shard {
         serve(consumer, &turn)
     }
 
-    private mutating func load(
+    private func load(
         _ page: TopicPage, into deliveries: [PendingDelivery], _ consumer: Consumer, _ turn: inout Turn
     ) {
         let messages = Dictionary(page.messages.map { ($0.record.message?.offset, $0) }) { first, _ in first }
@@ -189,7 +189,7 @@ extension Shard {
         }
     }
 
-    private mutating func report(_ gap: Gap, in topic: TopicName, to consumer: Consumer, _ turn: inout Turn) {
+    private func report(_ gap: Gap, in topic: TopicName, to consumer: Consumer, _ turn: inout Turn) {
         counters[.gaps] += 1
         notify(consumer, .gap(topic, gap), &turn)
     }

@@ -32,7 +32,7 @@ enum ConsumerStep {
 
 extension Shard {
     /// Adds subscriptions. They receive messages at once. The reply waits until their starting points are replicated.
-    mutating func subscribe(
+    func subscribe(
         _ consumer: Consumer, to subscriptions: [ConsumerSubscription], _ reference: RequestReference,
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) {
@@ -55,7 +55,7 @@ extension Shard {
     }
 
     /// Removes subscriptions. Deliveries that are in flight must still be acknowledged.
-    mutating func unsubscribe(
+    func unsubscribe(
         _ consumer: Consumer, from ids: [ConsumerSubscription.ID], _ reference: RequestReference,
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) {
@@ -68,7 +68,7 @@ extension Shard {
     }
 
     /// Restores a consumer's subscriptions, once the record that names its new holder is replicated.
-    mutating func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
+    func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
         for subscription in opened.subscriptions where register(subscription, of: consumer, &turn) {
             consumer.subscriptions.markStarted(subscription.id)
             if subscription.id.group == nil { consumer.steps.append(.scan(subscription.id.filter, .resume)) }
@@ -99,8 +99,7 @@ extension Shard {
 
     /// Adds or replaces a subscription, and queues the steps that start it. Returns whether it is new.
     @discardableResult
-    private mutating func start(_ subscription: ConsumerSubscription, of consumer: Consumer, _ turn: inout Turn) -> Bool
-    {
+    private func start(_ subscription: ConsumerSubscription, of consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard register(subscription, of: consumer, &turn) else { return false }
         let id = subscription.id
         if id.group != nil {
@@ -112,7 +111,7 @@ extension Shard {
         return true
     }
 
-    private mutating func register(
+    private func register(
         _ subscription: ConsumerSubscription, of consumer: Consumer, _ turn: inout Turn
     ) -> Bool {
         guard consumer.subscriptions.insert(subscription) else { return false }
@@ -126,7 +125,7 @@ extension Shard {
     }
 
     /// Asks the other nodes to forward a filter's messages, unless the filter names a topic on disk.
-    mutating func holdInterest(in filter: TopicFilter, for consumer: Consumer, _ turn: inout Turn) {
+    func holdInterest(in filter: TopicFilter, for consumer: Consumer, _ turn: inout Turn) {
         guard filter.exact.flatMap({ topics[$0] })?.definition.durability != .disk,
             consumer.subscriptions.addInterest(filter), let announcement = interests.hold(filter, &turn)
         else { return }
@@ -135,7 +134,7 @@ extension Shard {
 
     /// Returns whether the subscription existed.
     @discardableResult
-    mutating func removeSubscription(_ id: ConsumerSubscription.ID, of consumer: Consumer, _ turn: inout Turn) -> Bool {
+    func removeSubscription(_ id: ConsumerSubscription.ID, of consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard let removed = consumer.subscriptions.remove(id) else { return false }
         if removed.holdsInterest { interests.release(id.filter, &turn) }
         if let membership = removed.membership { sharing.withdraw(membership, &turn) }
@@ -148,7 +147,7 @@ extension Shard {
     // MARK: Steps
 
     /// Runs a consumer's steps until one must wait, or until the work for one turn is done.
-    mutating func runSteps(of consumer: Consumer, _ turn: inout Turn) {
+    func runSteps(of consumer: Consumer, _ turn: inout Turn) {
         var budget = settings.topicsPerTurn
         while budget > 0, let step = consumer.steps.popFirst() {
             switch step {
@@ -181,7 +180,7 @@ extension Shard {
 
     /// Starts the pending subscriptions of a consumer that is closing, as far as one turn allows. Some clients subscribe
     /// and disconnect without waiting for the reply.
-    mutating func finishStarting(_ consumer: Consumer, _ turn: inout Turn) {
+    func finishStarting(_ consumer: Consumer, _ turn: inout Turn) {
         var budget = settings.namesPerTurn
         for step in consumer.steps where budget > 0 {
             if case .awaitAdmission(let id, _) = step { consumer.subscriptions.markStarted(id) }
@@ -190,7 +189,7 @@ extension Shard {
         }
     }
 
-    private mutating func finishOpening(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
+    private func finishOpening(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
         if case .group(let filter, _) = consumer.key {
             deliver(ledger.drainMailbox(), &turn)
             start(ConsumerSubscription(.init(filter), guarantee: .atLeastOnce), of: consumer, &turn)
@@ -205,7 +204,7 @@ extension Shard {
 
     /// Visits the next batch of topics that match a filter, and queues a step for the remaining topics. Returns how
     /// many names were checked.
-    private mutating func scan(
+    private func scan(
         _ filter: TopicFilter, _ scan: ConsumerStep.Scan, after last: TopicName?, limit: Int, _ consumer: Consumer,
         _ turn: inout Turn
     ) -> Int {
@@ -233,7 +232,7 @@ extension Shard {
         return portion.count
     }
 
-    private mutating func fail(
+    private func fail(
         _ id: ConsumerSubscription.ID, of consumer: Consumer, because refusal: Refusal, _ turn: inout Turn
     ) {
         guard !consumer.key.isGroup else { return close(consumer, expiry: .zero, &turn) }

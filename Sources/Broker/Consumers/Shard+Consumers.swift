@@ -3,7 +3,7 @@ import Model
 // Opening, saving and closing consumers, and routing their inputs.
 
 extension Shard {
-    mutating func perform(
+    func perform(
         _ command: ConsumerCommand, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
@@ -52,7 +52,7 @@ extension Shard {
 
     // MARK: Opening
 
-    private mutating func openConsumer(
+    private func openConsumer(
         _ options: ConsumerOptions, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) {
         let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
@@ -75,7 +75,7 @@ extension Shard {
     }
 
     /// Asks the directory to open a consumer.
-    mutating func claim(_ consumer: Consumer, for principal: Principal, will: StoredWill?, _ turn: inout Turn) {
+    func claim(_ consumer: Consumer, for principal: Principal, will: StoredWill?, _ turn: inout Turn) {
         consumers.insert(consumer)
         let request = DirectoryMessage.OpenRequest(
             address: consumer.address, account: principal.user, isAdmin: access.isAdmin(principal),
@@ -85,7 +85,7 @@ extension Shard {
 
     /// Validates a will in the same way as a publish. The checks must run now, because there is no session to check
     /// when the will is published.
-    private mutating func prepare(
+    private func prepare(
         _ will: LastWill, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) -> StoredWill {
         var message = will.message
@@ -105,7 +105,7 @@ extension Shard {
         return StoredWill(draft: draft, delay: will.delay, generation: topic.generation)
     }
 
-    private mutating func restore(
+    private func restore(
         _ consumer: Consumer, generation: UInt64, from snapshot: ConsumerSnapshot?, _ turn: inout Turn
     ) {
         let progress: ConsumerProgress
@@ -137,11 +137,11 @@ extension Shard {
     // MARK: Saving
 
     /// Runs an action once the consumer's current state is replicated, or at once if the consumer is not stored.
-    mutating func save(_ consumer: Consumer, then action: ConsumerSaves.Action, _ turn: inout Turn) {
+    func save(_ consumer: Consumer, then action: ConsumerSaves.Action, _ turn: inout Turn) {
         if consumer.isDurable { consumer.saves.saveSoon(then: action, &turn) } else { run(action, consumer, &turn) }
     }
 
-    private mutating func saved(_ consumer: Consumer, _ refusal: Refusal?, _ turn: inout Turn) {
+    private func saved(_ consumer: Consumer, _ refusal: Refusal?, _ turn: inout Turn) {
         switch (consumer.stage, refusal) {
         case (.open, nil):
             for action in consumer.saves.succeeded(&turn) { run(action, consumer, &turn) }
@@ -153,7 +153,7 @@ extension Shard {
         }
     }
 
-    mutating func run(_ action: ConsumerSaves.Action, _ consumer: Consumer, _ turn: inout Turn) {
+    func run(_ action: ConsumerSaves.Action, _ consumer: Consumer, _ turn: inout Turn) {
         switch action {
         case .reply(let reply, let reference):
             guard let connection = consumer.client?.connection else { return }
@@ -179,7 +179,7 @@ extension Shard {
     /// Stores a consumer's final state and releases it.
     ///
     /// - Parameter refusal: the error for the consumer's pending requests; nil if its connection has closed.
-    mutating func close(
+    func close(
         _ consumer: Consumer, expiry: Duration? = nil, keepsWill: Bool = true,
         because refusal: Refusal? = .unavailable("the consumer was closed, or another connection has opened it"),
         _ turn: inout Turn
@@ -201,12 +201,12 @@ extension Shard {
         sharing[consumer.key]?.dispatcherClosed(retryAfter: settings.groupRetry, &turn)
     }
 
-    private mutating func evict(_ consumer: Consumer, _ turn: inout Turn) {
+    private func evict(_ consumer: Consumer, _ turn: inout Turn) {
         if consumer.isOpen { notify(consumer, .consumer(.takenOver), &turn) }
         close(consumer, &turn)
     }
 
-    private mutating func refuse(
+    private func refuse(
         _ requests: [RequestReference], of consumer: Consumer, because refusal: Refusal, _ turn: inout Turn
     ) {
         guard let connection = consumer.client?.connection else { return }
@@ -218,7 +218,7 @@ extension Shard {
 
     /// Updates a session's consumer after the session's permissions have changed. If the session now has a different
     /// user, it loses the consumer.
-    mutating func checkConsumer(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    func checkConsumer(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         guard let consumer = consumers[sessions[sessionIndex].connection], case .exclusive(let user, _) = consumer.key
         else { return }
         guard user.elementsEqual(sessions[sessionIndex].principal.user.utf8) else { return evict(consumer, &turn) }
@@ -227,7 +227,7 @@ extension Shard {
 
     // MARK: Inputs
 
-    mutating func consumerIsDue(_ id: ConsumerID, _ deadline: ConsumerDeadline, _ turn: inout Turn) {
+    func consumerIsDue(_ id: ConsumerID, _ deadline: ConsumerDeadline, _ turn: inout Turn) {
         guard let consumer = consumers[id] else { return }
         switch deadline {
         case .steps: runSteps(of: consumer, &turn)
@@ -244,7 +244,7 @@ extension Shard {
         }
     }
 
-    mutating func directoryIsDue(_ deadline: DirectoryDeadline, _ turn: inout Turn) {
+    func directoryIsDue(_ deadline: DirectoryDeadline, _ turn: inout Turn) {
         switch deadline {
         case .load: directory?.load(topics, &turn)
         case .claim(let key): directory?.retryClaim(key, &turn)
@@ -253,7 +253,7 @@ extension Shard {
         finishDirectoryInput(&turn)
     }
 
-    mutating func route(_ message: DirectoryMessage, _ turn: inout Turn) {
+    func route(_ message: DirectoryMessage, _ turn: inout Turn) {
         switch message {
         case .open(let key, let request): directory?.open(key, request, &turn)
         case .save(let key, let address, let snapshot):
@@ -270,7 +270,7 @@ extension Shard {
         finishDirectoryInput(&turn)
     }
 
-    mutating func route(_ message: ConsumerMessage, _ turn: inout Turn) {
+    func route(_ message: ConsumerMessage, _ turn: inout Turn) {
         switch message {
         case .inquiry(let key, let inquiry, _):
             // The answer must include every record that this node has acknowledged.
@@ -291,7 +291,7 @@ extension Shard {
         }
     }
 
-    mutating func lost(_ message: ConsumerMessage, _ turn: inout Turn) {
+    func lost(_ message: ConsumerMessage, _ turn: inout Turn) {
         switch message {
         case .inquiry(let key, let inquiry, let peer):
             directory?.inquiryLost(key, number: inquiry.number, to: peer, &turn)
@@ -303,7 +303,7 @@ extension Shard {
     }
 
     /// Delivers what the directory has written. The ledger does not wake a loop for its own records.
-    mutating func finishDirectoryInput(_ turn: inout Turn) {
+    func finishDirectoryInput(_ turn: inout Turn) {
         guard let writes = directory?.finishInput(&turn) else { return }
         for (holder, sequence) in writes {
             // No client waits for this entry, so its connection and reference are never read.

@@ -5,7 +5,7 @@ import Model
 // may read the original topic may also read its dead letters.
 
 extension Shard {
-    mutating func writeDeadLetters(_ turn: inout Turn) {
+    func writeDeadLetters(_ turn: inout Turn) {
         for (key, work) in groups.takeDeadLetters() where groups.contains(key) {
             guard let name = deadLetterTopic(of: key.topic, &turn),
                 let message = work.item.record.message
@@ -28,7 +28,7 @@ extension Shard {
         }
     }
 
-    private mutating func deadLetterTopic(
+    private func deadLetterTopic(
         of topic: TopicName, _ turn: inout Turn
     ) -> TopicName? {
         guard let name = topic.deadLetters else {

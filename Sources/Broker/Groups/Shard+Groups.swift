@@ -2,7 +2,7 @@ import Model
 
 extension Shard {
     /// Starts the queue groups and the consumers: loads their progress from the log.
-    package mutating func startQueueGroups(at now: Now, into effects: inout [ShardEffect]) {
+    package func startQueueGroups(at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         groups.loadProgress(&topics, &turn)
@@ -14,7 +14,7 @@ extension Shard {
     ///
     /// - Returns: true if no message is in flight. Otherwise, call this again later to save the remaining
     ///   acknowledgements.
-    package mutating func pauseGroups(at now: Now, into effects: inout [ShardEffect]) -> Bool {
+    package func pauseGroups(at now: Now, into effects: inout [ShardEffect]) -> Bool {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         groups.pause(&turn)
@@ -25,19 +25,19 @@ extension Shard {
     /// Prepares a connection to move to another node: its queue groups give their messages to other members.
     ///
     /// - Returns: true if the connection has no message left to acknowledge.
-    package mutating func stopGroupDeliveries(to connection: ConnectionID) -> Bool {
+    package func stopGroupDeliveries(to connection: ConnectionID) -> Bool {
         memberships.stopDeliveries(to: connection)
     }
 
     /// Resumes dispatching after a shutdown was cancelled.
-    package mutating func resumeGroups(at now: Now, into effects: inout [ShardEffect]) {
+    package func resumeGroups(at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         groups.resume(&turn)
     }
 
     /// Does the scheduled work of the queue groups.
-    mutating func groupsAreDue(_ turn: inout Turn) {
+    func groupsAreDue(_ turn: inout Turn) {
         guard groups.beginRound(at: turn.now.monotonic) else { return }
         writeProgress(groups.takeRecordsBeforeTakeover(at: turn.now.monotonic), &turn)
         if let living = groups.takeOver(&topics, &turn) { memberships.forgetDeliveries(ofRunsExcept: living) }
@@ -47,7 +47,7 @@ extension Shard {
         groups.endRound(&topics, &turn)
     }
 
-    private mutating func writeProgress(_ records: [GroupRecord], _ turn: inout Turn) {
+    private func writeProgress(_ records: [GroupRecord], _ turn: inout Turn) {
         guard !records.isEmpty else { return }
         for case .failure in ledger.publish(records.map { $0.draft() }) { groups.recordsNotWritten(&turn) }
     }
@@ -102,7 +102,7 @@ extension Shard {
 
     /// Makes sure that the record of a group with acknowledgements is durable before a member joins. For a new group,
     /// the start cursor must reach a majority of the nodes. From then on, the group loses no messages.
-    mutating func recordGroup(
+    func recordGroup(
         _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         guard let task = tasks[id], let name = task.filter.exact, let options = task.group else { return }
@@ -143,7 +143,7 @@ extension Shard {
 
     /// Updates the group membership after a subscription has become live. A subscription without a group ends the
     /// membership.
-    mutating func updateMembership(
+    func updateMembership(
         _ name: TopicName, _ options: Command.GroupOptions?, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let participant = sessions[sessionIndex].participant
@@ -153,7 +153,7 @@ extension Shard {
     }
 
     /// Delivers a message to the group member that was chosen for it, or declines the message.
-    mutating func deliverToMember(_ work: GroupDelivery, _ turn: inout Turn) {
+    func deliverToMember(_ work: GroupDelivery, _ turn: inout Turn) {
         let (connection, name) = (work.connection, work.key.topic)
         guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name == work.session,
             !sessions[sessionIndex].isCongested, memberships.accepts(work), let message = work.item.record.message,

@@ -8,7 +8,7 @@ struct Numbering {
 }
 
 extension Shard {
-    mutating func readNumbered(
+    func readNumbered(
         _ history: NumberedHistory, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
@@ -51,7 +51,7 @@ extension Shard {
         return read
     }
 
-    mutating func answerNumbered(
+    func answerNumbered(
         _ page: TopicPage, _ name: TopicName, _ generation: UInt32, _ connection: ConnectionID,
         _ reference: RequestReference, _ turn: inout Turn
     ) {
@@ -64,8 +64,7 @@ extension Shard {
     }
 
     /// Attaches a number to a new message of a numbered topic. The topic's heads must not include it yet.
-    mutating func numbered(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Sequenced
-    {
+    func numbered(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) -> Sequenced {
         let partition = item.record.partition(of: message)
         if topics[topic].followerCount > 0, !peers.runs.isEmpty {
             numbering.reports.append(partition, message.offset, to: topics[topic], &turn)
@@ -76,11 +75,11 @@ extension Shard {
 
     // MARK: Bookmarks of other runs
 
-    mutating func sendOrderReports(_ turn: inout Turn) {
+    func sendOrderReports(_ turn: inout Turn) {
         numbering.reports.send(to: peers.reachable, from: location, topics, renewing: settings.topicsPerTurn, &turn)
     }
 
-    mutating func receive(_ message: NumberingMessage, _ turn: inout Turn) {
+    func receive(_ message: NumberingMessage, _ turn: inout Turn) {
         switch message {
         case .order(let topic, let issuer, let loop, let order):
             numbering.peerOrders.append(order, of: topic, from: issuer, loop: loop, at: turn.now.monotonic)
@@ -93,7 +92,7 @@ extension Shard {
 
     /// Converts a bookmark to a cursor. If this node issued the bookmark, it asks its log. Otherwise it uses the
     /// arrival orders that its peers have reported.
-    private mutating func locate(_ bookmark: Bookmark, in name: TopicName, for id: RequestID, _ turn: inout Turn) {
+    private func locate(_ bookmark: Bookmark, in name: TopicName, for id: RequestID, _ turn: inout Turn) {
         let issuer = bookmark.issuer.origin
         guard issuer.node == location.origin.node else {
             return sendLocation(numbering.peerOrders.cursor(of: bookmark, in: name), to: id, &turn)
@@ -115,7 +114,7 @@ extension Shard {
     }
 
     /// Resumes the read that was waiting for a bookmark lookup.
-    mutating func continueRead(after lookup: BookmarkLookups.Lookup?, _ turn: inout Turn) {
+    func continueRead(after lookup: BookmarkLookups.Lookup?, _ turn: inout Turn) {
         guard let lookup, let sessionIndex = sessions.index(of: lookup.connection) else { return }
         sessions[sessionIndex].completeDeferredReply()
         var history = lookup.history

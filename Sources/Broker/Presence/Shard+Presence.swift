@@ -13,14 +13,14 @@ extension Shard {
     }
 
     /// Counts a change of presence if the client ends or replaces a subscription that other clients can see.
-    mutating func chargeLeaving(
+    func chargeLeaving(
         _ filter: TopicFilter, _ old: Session.Subscription, _ sessionIndex: SessionIndex, at now: MonotonicTime
     ) {
         guard old.presence == .member || old.occupancy.contains(.counted), let name = filter.exact else { return }
         presence.rates.charge(sessions[sessionIndex].participant, in: name, at: now)
     }
 
-    mutating func setTyping(
+    func setTyping(
         _ name: TopicName, _ isTyping: Bool, _ state: [UInt8], _ reference: RequestReference,
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
@@ -35,7 +35,7 @@ extension Shard {
     }
 
     /// Called when someone on any node has joined, left, changed their state, or started or stopped typing.
-    package mutating func presenceChanged(
+    package func presenceChanged(
         _ events: [PresenceEvent], at now: Now, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(at: now, taking: &effects)
@@ -54,7 +54,7 @@ extension Shard {
         }
     }
 
-    private mutating func typingChanged(_ event: PresenceEvent, _ turn: inout Turn) {
+    private func typingChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         let name = event.key.scope.topic
         guard let topic = topics.index(of: name) else { return }
         for connection in presence.typingObservers(of: name) {
@@ -66,7 +66,7 @@ extension Shard {
         }
     }
 
-    mutating func listPresence(
+    func listPresence(
         _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         guard isWaiting(sessionIndex, for: name) || authorize(.read, name, reference, sessionIndex, &turn) != nil
@@ -78,7 +78,7 @@ extension Shard {
     }
 
     /// Starts a queued request for a presence list. The permission may have changed while the request waited.
-    mutating func readPresence(
+    func readPresence(
         _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
@@ -96,7 +96,7 @@ extension Shard {
     }
 
     /// The answer to a `.presence` effect.
-    package mutating func presenceListed(
+    package func presenceListed(
         _ id: ReadID, _ result: Result<PresenceList, Refusal>, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(taking: &effects)

@@ -1,7 +1,7 @@
 import Model
 
 extension Shard {
-    mutating func startQuery(
+    func startQuery(
         _ query: Query, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
@@ -13,13 +13,13 @@ extension Shard {
     }
 
     /// Starts the queries of a session that can run now.
-    private mutating func runQueries(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    private func runQueries(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         while let next = queries.next(for: sessions[sessionIndex].connection) {
             runQuery(next.query, next.reference, sessionIndex, &turn)
         }
     }
 
-    private mutating func runQuery(
+    private func runQuery(
         _ query: Query, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
@@ -43,7 +43,7 @@ extension Shard {
     }
 
     /// Returns the topics that a statement names. A topic that the session may not read is reported as unknown.
-    private mutating func readableTopics(
+    private func readableTopics(
         of statement: SQLStatement, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) -> [TopicDefinition] {
         var topics: [TopicDefinition] = []
@@ -67,7 +67,7 @@ extension Shard {
     }
 
     /// Handles one chunk of a running query's result.
-    package mutating func queried(
+    package func queried(
         _ id: QueryID, _ chunk: QueryChunk, at now: Now, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(at: now, taking: &effects)
@@ -93,7 +93,7 @@ extension Shard {
     }
 
     /// Called when a query could not start, or failed.
-    package mutating func queryRefused(
+    package func queryRefused(
         _ id: QueryID, _ refusal: Refusal, at now: Now, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(at: now, taking: &effects)
@@ -103,7 +103,7 @@ extension Shard {
     }
 
     /// Sends the last reply of a query, and starts the next queued query.
-    private mutating func finishQuery(
+    private func finishQuery(
         _ id: QueryID, _ sessionIndex: SessionIndex, _ turn: inout Turn,
         reply: () -> Reply
     ) {
@@ -116,7 +116,7 @@ extension Shard {
         runQueries(sessionIndex, &turn)
     }
 
-    mutating func cancelQueries(
+    func cancelQueries(
         _ id: [UInt8], _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection

@@ -1,7 +1,7 @@
 import Model
 
 extension Shard {
-    mutating func request(
+    func request(
         _ command: Command.Ask, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
@@ -41,7 +41,7 @@ extension Shard {
     }
 
     /// Handles the timeouts that expire at this time.
-    mutating func expire(at time: MonotonicTime, _ turn: inout Turn) {
+    func expire(at time: MonotonicTime, _ turn: inout Turn) {
         for item in turn.takeExpired(at: time) {
             switch item {
             case .request(let number): requests.expired(number, &sessions, &turn)
@@ -53,7 +53,7 @@ extension Shard {
     }
 
     /// Fails the requests pending on a node once it has been unreachable for ``ShardSettings/cutOffLimit``.
-    mutating func endCutOffRequests(at node: NodeID, _ turn: inout Turn) {
+    func endCutOffRequests(at node: NodeID, _ turn: inout Turn) {
         guard peers.unreachable.contains(node, for: settings.cutOffLimit, at: turn.now.monotonic) else { return }
         requests.cutOff(node, &sessions, &turn)
     }
@@ -61,7 +61,7 @@ extension Shard {
     // MARK: Messages between event loops
 
     /// Handles a message from another event loop.
-    package mutating func route(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
+    package func route(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         switch peerMessage {
@@ -96,7 +96,7 @@ extension Shard {
 
     /// Called when a message to another event loop could not be delivered. Unblocks any operation that depends on the
     /// message.
-    package mutating func lost(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
+    package func lost(_ peerMessage: PeerMessage, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         switch peerMessage {

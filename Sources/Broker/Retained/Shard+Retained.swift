@@ -6,7 +6,7 @@ extension Shard {
     ///
     /// Call this before the message is sequenced. This order has two effects. The message's acknowledgement also covers
     /// its row in `$retained`. A client that subscribes too late for the live message always finds the row.
-    mutating func retain(_ draft: Draft) -> Refusal? {
+    func retain(_ draft: Draft) -> Refusal? {
         guard draft.isRetained, let generation = topics[draft.topic]?.definition.generation else { return nil }
         return ledger.retain(draft, generation: generation)
     }
@@ -18,12 +18,12 @@ extension Shard {
     }
 
     /// Notes that a row of `$retained` has changed.
-    mutating func retainedChanged(_ row: Message, at sequence: UInt64) {
+    func retainedChanged(_ row: Message, at sequence: UInt64) {
         guard let name = try? TopicName(row.key ?? ""), let topic = topics.index(of: name) else { return }
         topics[topic].retainedSequence = sequence
     }
 
-    mutating func readRetained(
+    func readRetained(
         _ filter: TopicFilter, after last: TopicName?, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
@@ -43,7 +43,7 @@ extension Shard {
     }
 
     /// Reads the next row of a lookup, or replies if none is left.
-    mutating func continueLookup(_ lookup: RetainedLookup, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    func continueLookup(_ lookup: RetainedLookup, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         var lookup = lookup
         let connection = sessions[sessionIndex].connection
         lookup.names = lookup.names.drop { readable($0, sessionIndex) == nil }
@@ -62,7 +62,7 @@ extension Shard {
     }
 
     /// Handles the result of reading the retained row for the first topic in `lookup.names`.
-    mutating func retainedRead(
+    func retainedRead(
         _ result: Result<TopicPage, Refusal>, _ lookup: RetainedLookup, _ connection: ConnectionID, _ turn: inout Turn
     ) {
         guard let sessionIndex = sessions.index(of: connection) else { return }

@@ -113,7 +113,7 @@ struct Censuses {
 }
 
 extension Shard {
-    mutating func startCensus(_ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    func startCensus(_ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
         if let refusal = access.monitoringRefusal(for: sessions[sessionIndex].principal) {
             return turn.refuse(refusal, connection, reference)

@@ -7,7 +7,7 @@ extension Shard {
     ///   - principal: nil if the client must still authenticate with its first message.
     ///   - rate: the maximum number of requests per second if the settings have no limit; nil for no limit.
     ///   - dialect: the client's protocol, as shown to operators.
-    package mutating func open(
+    package func open(
         _ connection: ConnectionID, session name: String, principal: Principal?, rate: Int? = nil,
         speaking dialect: String = "", from address: AddressKey = 0, at now: Now, into effects: inout [ShardEffect]
     ) {
@@ -29,7 +29,7 @@ extension Shard {
     /// cursors in the topics.
     ///
     /// A branch has no rate limit or token expiry of its own. Both are enforced on the connection's main session.
-    package mutating func open(_ branch: ConnectionID, branching connection: ConnectionID) {
+    package func open(_ branch: ConnectionID, branching connection: ConnectionID) {
         guard let parent = sessions.index(of: connection).map({ sessions[$0] }) else {
             preconditionFailure("a branch is opened while its connection is")
         }
@@ -42,7 +42,7 @@ extension Shard {
     }
 
     /// Updates a branch after the user of its connection has changed.
-    package mutating func adopt(
+    package func adopt(
         _ branch: ConnectionID, from connection: ConnectionID, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(taking: &effects)
@@ -57,7 +57,7 @@ extension Shard {
     ///
     /// - Parameter end: why the session ended. Operators see this when they look up the user. If nil, nothing is
     ///   recorded.
-    package mutating func closed(
+    package func closed(
         _ connection: ConnectionID, because end: SessionEnd? = nil, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(taking: &effects)
@@ -93,7 +93,7 @@ extension Shard {
     }
 
     /// The answer to a `.verify` effect.
-    package mutating func verified(
+    package func verified(
         _ connection: ConnectionID, _ reference: RequestReference, _ result: Result<Principal, Refusal>, at now: Now,
         into effects: inout [ShardEffect]
     ) {
@@ -116,7 +116,7 @@ extension Shard {
     }
 
     /// Gives a session a verified principal, and answers the request that asked for it.
-    mutating func authenticate(
+    func authenticate(
         _ sessionIndex: SessionIndex, as principal: Principal, _ reference: RequestReference, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
@@ -134,7 +134,7 @@ extension Shard {
     }
 
     /// Disconnects a client that has not authenticated in time.
-    mutating func firstMessageIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
+    func firstMessageIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
         guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].isUnauthenticated else {
             return
         }
@@ -142,7 +142,7 @@ extension Shard {
         endUnauthenticated(sessionIndex, .authenticationRequired, &turn)
     }
 
-    private mutating func endUnauthenticated(_ sessionIndex: SessionIndex, _ refusal: Refusal, _ turn: inout Turn) {
+    private func endUnauthenticated(_ sessionIndex: SessionIndex, _ refusal: Refusal, _ turn: inout Turn) {
         counters[.unauthenticated] += 1
         turn.emit(
             .close(sessions[sessionIndex].connection, code: 1008, reason: "\(refusal.code): \(refusal.sentence)"))
@@ -150,7 +150,7 @@ extension Shard {
 
     /// Rechecks a session's permissions for its metrics, traces and subscriptions, including all topics that match its
     /// wildcards.
-    mutating func checkAccess(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    func checkAccess(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         checkFigures(sessionIndex, &turn)
         checkTraces(sessionIndex, &turn)
         checkConsumer(sessionIndex, &turn)
@@ -209,7 +209,7 @@ extension Shard {
     }
 
     /// Stops following a topic if the session no longer has the permission.
-    mutating func checkFeedAccess(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    func checkFeedAccess(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         // The topic may have been deleted since the check began, and another topic may have reused its index.
         guard sessions[ifOpen: sessionIndex]?.feeds[topic] != nil, let refusal = followRefusal(sessionIndex, topic)
         else { return }
@@ -217,7 +217,7 @@ extension Shard {
     }
 
     /// Schedules the warning before the session's token expires. Replaces the warning for an earlier token.
-    private mutating func scheduleExpiry(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    private func scheduleExpiry(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
         let wasWarned = sessions[sessionIndex].isToldOfExpiry
         sessions[sessionIndex].isToldOfExpiry = false
@@ -231,7 +231,7 @@ extension Shard {
 
     /// Warns the client that its token is about to expire, or closes the connection if it has expired. Checks the wall
     /// clock again, because it may have been set back since the timer was scheduled.
-    mutating func tokenIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
+    func tokenIsDue(_ connection: ConnectionID, _ turn: inout Turn) {
         guard let sessionIndex = sessions.index(of: connection), let expiry = sessions[sessionIndex].principal.expiry
         else { return }
         guard expiry > turn.now.wall else {

@@ -31,7 +31,7 @@ package struct UserInstruction: Sendable {
 }
 
 extension Shard {
-    mutating func instruct(
+    func instruct(
         _ instruction: UserInstruction, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)

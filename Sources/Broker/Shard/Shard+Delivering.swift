@@ -2,13 +2,13 @@ import Model
 
 extension Shard {
     /// Delivers the records from the loop's mailbox, in the order of local sequence numbers.
-    package mutating func deliver(_ batch: [Sequenced], at now: Now, into effects: inout [ShardEffect]) {
+    package func deliver(_ batch: [Sequenced], at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         deliver(batch, &turn)
     }
 
-    mutating func deliver(_ batch: [Sequenced], _ turn: inout Turn) {
+    func deliver(_ batch: [Sequenced], _ turn: inout Turn) {
         var touched: [TopicIndex] = []
         for item in batch where item.sequence > topics.deliveredThrough {
             topics.deliveredThrough = item.sequence
@@ -31,7 +31,7 @@ extension Shard {
         }
     }
 
-    private mutating func deliver(
+    private func deliver(
         _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         let partition = item.record.partition(of: message)
@@ -84,7 +84,7 @@ extension Shard {
 
     /// Removes a session from the topic's list of live receivers, so that a message can skip it. The session rejoins
     /// the list at the end of the batch.
-    private mutating func unlist(_ name: String, from topic: TopicIndex, _ turn: inout Turn) {
+    private func unlist(_ name: String, from topic: TopicIndex, _ turn: inout Turn) {
         for sessionIndex in topics[topic].followers(where: { sessions[ifOpen: $0]?.name == name }) {
             guard case .listed = sessions[sessionIndex].feeds[topic]?.stage else { continue }
             sendListCursor(topic, &turn)
@@ -94,7 +94,7 @@ extension Shard {
 
     /// Delivers a message to one subscriber, unless the message is silent, the subscriber may not read it, or its
     /// filters do not match.
-    mutating func deliverIfSelected(
+    func deliverIfSelected(
         _ item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
         _ turn: inout Turn
     ) {
@@ -126,7 +126,7 @@ extension Shard {
 
     /// Skips a message that a subscriber must not see. Schedules a cursor notice, so that the client learns its new
     /// cursor promptly.
-    mutating func skip(
+    func skip(
         _ partition: Partition, _ offset: UInt64, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         sessions[sessionIndex].feeds[topic]!.unseen.advance(partition, to: offset)
@@ -137,7 +137,7 @@ extension Shard {
     }
 
     /// Sends a subscriber its new cursor after messages were skipped for it.
-    mutating func sendCursorNotice(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    func sendCursorNotice(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let unseen = sessions[sessionIndex].feeds[topic]?.unseen, !unseen.offsets.isEmpty,
             let name = topics[ifKnown: topic]?.name
         else { return }
@@ -146,7 +146,7 @@ extension Shard {
     }
 
     /// Called when a subscriber's cursor notice cannot be delayed any longer.
-    mutating func noticeIsDue(
+    func noticeIsDue(
         _ connection: ConnectionID, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].feeds[topic] != nil else {
@@ -165,7 +165,7 @@ extension Shard {
 
     /// Handles offsets that are missing in the live stream. A stream reports them as a gap. A table skips them
     /// silently, because they are row versions that were replaced before they arrived here.
-    private mutating func handleMissingOffsets(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
+    private func handleMissingOffsets(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
         guard liveJump(topic) == nil else { return reportLiveGap(gap, topic, &turn) }
         if topics[topic].list != nil { topics[topic].silent.advance(gap.partition, to: gap.to) }
         for connection in topics[topic].selective {
@@ -183,7 +183,7 @@ extension Shard {
     }
 
     /// Reports a gap to all live subscribers.
-    private mutating func reportLiveGap(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
+    private func reportLiveGap(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
         let name = topics[topic].name
         if let list = topics[topic].list {
             sendListCursor(topic, &turn)
@@ -209,7 +209,7 @@ extension Shard {
     }
 
     /// Sends a cursor notice to the topic's live list, so that its subscribers advance past silent messages.
-    mutating func sendListCursor(_ topic: TopicIndex, _ turn: inout Turn) {
+    func sendListCursor(_ topic: TopicIndex, _ turn: inout Turn) {
         guard topics[topic].hasSilent else { return }
         let silent = topics[topic].silent
         topics[topic].silent = Cursor()

@@ -26,7 +26,7 @@ struct PublishBatch {
 
 extension Shard {
     /// Checks a publish and adds it to the batch.
-    mutating func stage(
+    func stage(
         _ publish: Command.Publish, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ batch: inout PublishBatch, _ turn: inout Turn
     ) {
@@ -70,7 +70,7 @@ extension Shard {
     }
 
     /// Sequences the batch, sends the replies that need not wait, and delivers the messages.
-    mutating func sequence(
+    func sequence(
         _ batch: inout PublishBatch, _ turn: inout Turn
     ) {
         defer { batch = PublishBatch() }
@@ -91,12 +91,12 @@ extension Shard {
         readForRemovals(of: batch.removals, &turn)
     }
 
-    private mutating func readForRemovals(of tables: Set<TopicName>, _ turn: inout Turn) {
+    private func readForRemovals(of tables: Set<TopicName>, _ turn: inout Turn) {
         guard !tables.isEmpty else { return }
         for name in tables.sorted() { readForRemovals(of: name, &turn) }
     }
 
-    private mutating func acknowledge(
+    private func acknowledge(
         _ entry: PublishBatch.Entry, _ result: Result<Receipt, Refusal>, _ turn: inout Turn
     ) {
         switch result {
@@ -125,7 +125,7 @@ extension Shard {
     }
 
     /// Returns the reason why a publish is refused; nil if it is accepted.
-    mutating func check(
+    func check(
         _ publish: Command.Publish, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> Refusal? {
         if let refusal = admitRequest(sessionIndex, at: turn.now) { return refusal }

@@ -2,7 +2,7 @@ import Model
 
 extension Shard {
     /// Processes one request.
-    package mutating func execute(
+    package func execute(
         _ request: Request, from connection: ConnectionID, at now: Now,
         into effects: inout [ShardEffect]
     ) {
@@ -10,7 +10,7 @@ extension Shard {
     }
 
     /// Processes requests in order. Consecutive publishes are sequenced together.
-    package mutating func execute(
+    package func execute(
         _ requests: [(connection: ConnectionID, request: Request)], at now: Now,
         into effects: inout [ShardEffect]
     ) {
@@ -31,7 +31,7 @@ extension Shard {
         sequence(&publishes, &turn)
     }
 
-    private mutating func perform(
+    private func perform(
         _ request: Request, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
@@ -97,7 +97,7 @@ extension Shard {
 
     /// Returns the reason why a request is refused at once: the client is not authenticated, its token has expired, or
     /// too many of its requests are pending.
-    mutating func admit(_ command: Command, _ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
+    func admit(_ command: Command, _ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
         switch command {
         case .ping, .close, .refuse, .assume: return nil
         case .authenticate:
@@ -109,7 +109,7 @@ extension Shard {
     }
 
     /// Returns a refusal if the session has too many pending requests, or no valid authentication.
-    mutating func admitRequest(_ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
+    func admitRequest(_ sessionIndex: SessionIndex, at now: Now) -> Refusal? {
         if sessions[sessionIndex].pendingCount >= settings.pendingRequestsPerConnection { return .rateLimited }
         if sessions[sessionIndex].isUnauthenticated { return .authenticationRequired }
         if let expiry = sessions[sessionIndex].principal.expiry, expiry <= now.wall { return .authenticationExpired }
@@ -118,7 +118,7 @@ extension Shard {
 
     /// Finds a topic by name. If this loop does not know the topic, delivers the mailbox first, because it may contain
     /// the topic's creation.
-    mutating func find(
+    func find(
         _ name: TopicName, _ turn: inout Turn
     ) -> TopicIndex? {
         if let topic = topics.index(of: name) { return topic }

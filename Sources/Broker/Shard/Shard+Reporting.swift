@@ -3,7 +3,7 @@ import Model
 // Reports the status of the node and the cluster. A client can request it once or subscribe to it. Each loop collects
 // the status once per second for all of its subscribers.
 extension Shard {
-    mutating func askForReport(
+    func askForReport(
         _ command: Command, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
@@ -21,7 +21,7 @@ extension Shard {
     }
 
     /// The answer to a `.report` effect.
-    package mutating func reported(
+    package func reported(
         _ id: ReadID, _ result: Result<StatusReport, Refusal>, at now: Now, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(at: now, taking: &effects)
@@ -49,7 +49,7 @@ extension Shard {
     }
 
     /// Stops sending metrics to a session that may no longer see them.
-    mutating func checkFigures(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    func checkFigures(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
         guard figures.contains(connection),
             let refusal = access.monitoringRefusal(for: sessions[sessionIndex].principal)
@@ -58,13 +58,13 @@ extension Shard {
         turn.emit(.notify(connection, .figuresEnded(refusal)))
     }
 
-    private mutating func ask(_ purpose: ReadPurpose, _ connection: ConnectionID, _ turn: inout Turn) {
+    private func ask(_ purpose: ReadPurpose, _ connection: ConnectionID, _ turn: inout Turn) {
         let id = turn.newRead(for: purpose)
         if let sessionIndex = sessions.index(of: connection) { sessions[sessionIndex].deferReply() }
         turn.emit(.report(id))
     }
 
-    private mutating func answerWithReport(
+    private func answerWithReport(
         _ result: Result<StatusReport, Refusal>, _ connection: ConnectionID, _ reference: RequestReference,
         _ turn: inout Turn, reply: (StatusReport) -> Reply
     ) {

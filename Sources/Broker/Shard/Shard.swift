@@ -10,9 +10,9 @@ import Model
 /// list of live receivers. If it has filters, the shard checks each message for it. If it has fallen behind, it reads
 /// from the log until it has caught up. In all three cases, it receives each message once.
 ///
-/// Some getters are `mutating` for speed, because the shard's owner calls them after every input. For a non-mutating
-/// getter, the compiler copies the whole shard, which takes about 5,000 instructions.
-package struct Shard {
+/// This is a class only for speed; it has one owner. As a struct of 10 KB, it was copied for every call of a non-mutating
+/// method, four times for each publish.
+package final class Shard {
     let settings: ShardSettings
     let location: ShardLocation
     /// Sequences what this loop's clients publish, and holds the loop's mailbox.
@@ -162,7 +162,7 @@ package struct Shard {
     }
 
     /// When ``advance(to:into:)`` must be called next.
-    package var nextDeadline: MonotonicTime { mutating get { agenda.nextDeadline } }
+    package var nextDeadline: MonotonicTime { agenda.nextDeadline }
 
     /// How many connections of this loop follow a topic.
     package func subscriberCount(of name: TopicName) -> Int {
@@ -193,21 +193,21 @@ package struct Shard {
     }
 
     /// Starts to process an input. If `now` is nil, the time of the previous input is used.
-    mutating func beginTurn(at now: Now? = nil, taking effects: inout [ShardEffect]) -> Turn {
+    func beginTurn(at now: Now? = nil, taking effects: inout [ShardEffect]) -> Turn {
         if let now { time = now }
         var turn = Turn(at: time)
         turn.exchange(&agenda, &effects)
         return turn
     }
 
-    mutating func endTurn(_ turn: inout Turn, into effects: inout [ShardEffect]) {
+    func endTurn(_ turn: inout Turn, into effects: inout [ShardEffect]) {
         turn.exchange(&agenda, &effects)
         counters[.refused] += turn.refusals.all
         counters[.subscriptionsRefused] += turn.refusals.ofSubscriptions
     }
 
     /// Applies new roles. Sessions that may no longer read a topic stop following it and are notified.
-    package mutating func setAccess(_ policy: AccessPolicy, into effects: inout [ShardEffect]) {
+    package func setAccess(_ policy: AccessPolicy, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         access = policy
@@ -217,7 +217,7 @@ package struct Shard {
 
     /// Called when nodes have started, stopped or become unreachable. Stops routing requests and group messages to
     /// unreachable nodes, and schedules a reassignment of the queue groups' partitions.
-    package mutating func peersChanged(_ living: LivingPeers, at now: Now, into effects: inout [ShardEffect]) {
+    package func peersChanged(_ living: LivingPeers, at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         let change = peers.update(living, at: turn.now)
@@ -240,13 +240,13 @@ package struct Shard {
     }
 
     /// Whether any reply is waiting for a sync to this node's disk.
-    package var awaitsStorage: Bool { mutating get { acknowledgements.awaitsStorage } }
+    package var awaitsStorage: Bool { acknowledgements.awaitsStorage }
 
     /// Whether any reply or announcement is waiting for a majority of the replicas to sync.
-    package var awaitsReplicas: Bool { mutating get { acknowledgements.awaitsReplicas } }
+    package var awaitsReplicas: Bool { acknowledgements.awaitsReplicas }
 
     /// Called when everything up to this local sequence number is on this node's disk.
-    package mutating func durable(through sequence: UInt64, into effects: inout [ShardEffect]) {
+    package func durable(through sequence: UInt64, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         for entry in acknowledgements.stored(through: sequence) { acknowledge(entry, &turn) }
@@ -254,20 +254,20 @@ package struct Shard {
 
     /// Called when all of this node's own records up to this local sequence number are on the disks of a majority of
     /// the replicas.
-    package mutating func replicated(through sequence: UInt64, into effects: inout [ShardEffect]) {
+    package func replicated(through sequence: UInt64, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         for entry in acknowledgements.replicated(through: sequence) { acknowledge(entry, &turn) }
     }
 
     /// Whether ``sent(at:)`` must be called to complete latency measurements.
-    package var isMeasuring: Bool { mutating get { counters.latencies.isPending } }
+    package var isMeasuring: Bool { counters.latencies.isPending }
 
     /// Called when everything so far has been written to the sockets.
-    package mutating func sent(at now: Now) { counters.latencies.sent(at: now) }
+    package func sent(at now: Now) { counters.latencies.sent(at: now) }
 
     /// Does everything that is due.
-    package mutating func advance(to now: Now, into effects: inout [ShardEffect]) {
+    package func advance(to now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         for deadline in turn.takeDue() {
@@ -305,7 +305,7 @@ package struct Shard {
     }
 
     /// Sends a reply when its acknowledgement level is reached, or at once if it has been reached already.
-    mutating func awaitDurability(
+    func awaitDurability(
         _ level: Acknowledgement, _ sequence: UInt64, _ content: PendingAcknowledgements.Content,
         _ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn
     ) {
@@ -313,7 +313,7 @@ package struct Shard {
         if let entry { acknowledge(entry, &turn) }
     }
 
-    private mutating func acknowledge(_ entry: PendingAcknowledgements.Entry, _ turn: inout Turn) {
+    private func acknowledge(_ entry: PendingAcknowledgements.Entry, _ turn: inout Turn) {
         switch entry.content {
         case .announcement(let announcement): turn.schedule(.interest(announcement), at: .zero)
         case .consumerRecord(let holder): turn.send(.saved(holder.id, nil), to: holder)
@@ -327,7 +327,7 @@ package struct Shard {
         }
     }
 
-    private mutating func expireAcknowledgements(_ turn: inout Turn) {
+    private func expireAcknowledgements(_ turn: inout Turn) {
         let limit = settings.acknowledgementLimit.components.seconds
         let advice = "within \(limit) s: the outcome is unknown, a retry with the same messageId is safe"
         let (stored, replicated) = acknowledgements.takeExpired(&turn)
@@ -335,7 +335,7 @@ package struct Shard {
         for entry in replicated { fail(entry, .notReplicated("not replicated to a majority \(advice)"), &turn) }
     }
 
-    private mutating func fail(_ entry: PendingAcknowledgements.Entry, _ refusal: Refusal, _ turn: inout Turn) {
+    private func fail(_ entry: PendingAcknowledgements.Entry, _ refusal: Refusal, _ turn: inout Turn) {
         switch entry.content {
         case .announcement(let announcement):
             for task in interests.failed(announcement) { abandon(task, refusal, &turn) }

@@ -2,7 +2,7 @@ import Model
 
 extension Shard {
     /// Makes a subscription to one topic live. The client receives first the reply, then the gaps, then the messages.
-    mutating func activate(_ id: SubscribeTask.ID, _ turn: inout Turn) {
+    func activate(_ id: SubscribeTask.ID, _ turn: inout Turn) {
         guard let task = tasks[id], let sessionIndex = sessions.index(of: task.connection), let name = task.filter.exact
         else {
             return
@@ -23,7 +23,7 @@ extension Shard {
     /// this kind.
     ///
     /// - Returns: false if the subscription needs the full setup, which also reports any refusal.
-    mutating func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
+    func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
         // Delivering the pending records can end an earlier subscription. Only a stored task then keeps the grant.
         guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
             !topicWork.isBusy(with: task.connection)
@@ -36,7 +36,7 @@ extension Shard {
         return true
     }
 
-    private mutating func activate(
+    private func activate(
         _ task: SubscribeTask, in topic: TopicIndex, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let name = topics[topic].name
@@ -108,7 +108,7 @@ extension Shard {
     }
 
     /// Registers a subscription. Returns the presence options of the subscription that it replaces.
-    mutating func register(
+    func register(
         _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> Command.PresenceOptions {
         let selector = sessions[sessions.root(of: sessionIndex)].selectors.retain(task.selector)
@@ -159,7 +159,7 @@ extension Shard {
     /// the topic, it restarts from there.
     ///
     /// - Parameter isHeld: whether messages are held back until the reader is released.
-    mutating func beginReading(
+    func beginReading(
         from page: TopicPage, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
         isHeld: Bool = false,
         _ turn: inout Turn
@@ -180,7 +180,7 @@ extension Shard {
     }
 
     /// Reports the gaps at the start position, and continues from there.
-    mutating func continueReading(
+    func continueReading(
         from page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         // Report only the gaps that directly follow the cursor. Later gaps are reported in order with the messages, as
@@ -193,7 +193,7 @@ extension Shard {
     }
 
     /// Starts to follow a topic after `cursor`. The session receives everything that this loop delivers from now on.
-    mutating func follow(
+    func follow(
         _ sessionIndex: SessionIndex, _ topic: TopicIndex, from cursor: Cursor, _ turn: inout Turn
     ) {
         let selectors = selectors(sessionIndex, topics[topic].name)
@@ -214,7 +214,7 @@ extension Shard {
     /// the session has just gained read access, it gets only new messages.
     ///
     /// - Parameter isNew: whether the topic was created just now.
-    mutating func joinByWildcard(
+    func joinByWildcard(
         _ sessionIndex: SessionIndex, _ topic: TopicIndex, isNew: Bool, _ turn: inout Turn
     ) {
         guard let session = sessions[ifOpen: sessionIndex], let name = topics[ifKnown: topic]?.name,

@@ -15,7 +15,7 @@ extension Shard {
     }
 
     /// Removes a session's grant for a topic, unless the session is subscribed or subscribing to it.
-    mutating func dropUnusedGrant(for filter: TopicFilter, _ sessionIndex: SessionIndex) {
+    func dropUnusedGrant(for filter: TopicFilter, _ sessionIndex: SessionIndex) {
         guard !sessions[sessionIndex].principal.grants.isEmpty, let name = filter.exact,
             sessions[sessionIndex].subscriptions[filter] == nil, sessions[sessionIndex].tasks[filter] == nil
         else { return }
@@ -29,7 +29,7 @@ extension Shard {
     }
 
     /// Makes a subscription live although its topic does not exist.
-    mutating func activateWaiting(
+    func activateWaiting(
         _ id: SubscribeTask.ID, _ task: SubscribeTask, _ name: TopicName, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
@@ -48,7 +48,7 @@ extension Shard {
     }
 
     /// Makes a subscription wait until its topic is created.
-    mutating func wait(for name: TopicName, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    func wait(for name: TopicName, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         subscriptions.wait(sessions[sessionIndex].connection, for: name)
         // The topic may turn out to be a memory topic. Other nodes forward those only on request, so ask now to avoid
         // missing the first messages.
@@ -56,7 +56,7 @@ extension Shard {
     }
 
     /// Makes the sessions that waited for a new topic follow it from its beginning.
-    mutating func joinWaiting(_ topic: TopicIndex, _ turn: inout Turn) {
+    func joinWaiting(_ topic: TopicIndex, _ turn: inout Turn) {
         let name = topics[topic].name
         for connection in subscriptions.takeWaiting(for: name) {
             guard let sessionIndex = sessions.index(of: connection) else { continue }
@@ -68,7 +68,7 @@ extension Shard {
         }
     }
 
-    private mutating func followFromBeginning(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    private func followFromBeginning(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         // Messages can reach this node before the creation of their topic.
         guard !topics[topic].delivered.isEmpty else { return follow(sessionIndex, topic, from: Cursor(), &turn) }
         let stage = TopicFeed.Stage.reading(TopicFeed.Reading(cursor: Cursor(), after: 0))

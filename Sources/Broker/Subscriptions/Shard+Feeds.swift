@@ -7,7 +7,7 @@ extension Shard {
     }
 
     /// Makes a session follow a topic.
-    mutating func startFeed(
+    func startFeed(
         _ feed: TopicFeed, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         sessions[sessionIndex].feeds[topic] = feed
@@ -16,7 +16,7 @@ extension Shard {
     }
 
     /// Changes where a session gets the topic's messages from.
-    mutating func move(
+    func move(
         _ sessionIndex: SessionIndex, _ topic: TopicIndex, to stage: TopicFeed.Stage, _ turn: inout Turn
     ) {
         guard let feed = sessions[sessionIndex].feeds[topic] else { return }
@@ -26,7 +26,7 @@ extension Shard {
     }
 
     /// Makes a session stop following a topic.
-    mutating func unfollow(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    func unfollow(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let feed = sessions[sessionIndex].feeds.removeValue(forKey: topic) else { return }
         topics.removeFollower(sessionIndex, of: topic)
         if !tasks.activations.isEmpty { tasks.activations[sessions[sessionIndex].connection]?.forget(topic) }
@@ -35,7 +35,7 @@ extension Shard {
     }
 
     /// Stops following a topic, removes the subscription to its name, and tells the client why.
-    mutating func endFeed(
+    func endFeed(
         _ sessionIndex: SessionIndex, _ topic: TopicIndex, telling refusal: Refusal, _ turn: inout Turn
     ) {
         guard let name = topics[ifKnown: topic]?.name else { return }
@@ -45,7 +45,7 @@ extension Shard {
     }
 
     /// Updates how a session follows a topic after its subscriptions have changed.
-    mutating func refresh(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    func refresh(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let name = topics[ifKnown: topic]?.name, let feed = sessions[sessionIndex].feeds[topic] else { return }
         let selectors = selectors(sessionIndex, name)
         if selectors?.isEmpty == true { return unfollow(sessionIndex, topic, &turn) }
@@ -67,7 +67,7 @@ extension Shard {
     /// If possible, the session joins the topic's list of receivers, which all get every message. Otherwise, the shard
     /// checks each message for it. That is necessary if the session has filters, the topic has restricted messages, or
     /// the client is ahead of this loop.
-    mutating func goLive(
+    func goLive(
         _ sessionIndex: SessionIndex, _ topic: TopicIndex, seen: Cursor, after: UInt64, _ turn: inout Turn
     ) {
         guard let feed = sessions[sessionIndex].feeds[topic] else { return }
@@ -82,7 +82,7 @@ extension Shard {
         }
     }
 
-    private mutating func enter(
+    private func enter(
         _ stage: TopicFeed.Stage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
@@ -93,7 +93,7 @@ extension Shard {
         }
     }
 
-    private mutating func exit(
+    private func exit(
         _ stage: TopicFeed.Stage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection

@@ -7,7 +7,7 @@ import Model
 // 3. The shard sends the reply, reports any gaps and starts delivery.
 
 extension Shard {
-    mutating func subscribe(
+    func subscribe(
         _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
@@ -24,7 +24,7 @@ extension Shard {
     }
 
     /// - Parameter entries: how many cursor entries count towards the session's limit until the subscription is live.
-    private mutating func subscribe(
+    private func subscribe(
         _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, since: Command.Since?, entries: Int,
         _ command: Command.Subscribe,
         _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
@@ -76,7 +76,7 @@ extension Shard {
     }
 
     /// The answer to an `.interest` effect that added filters.
-    package mutating func interestConfirmed(
+    package func interestConfirmed(
         _ id: InterestID, at now: Now, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(at: now, taking: &effects)
@@ -84,7 +84,7 @@ extension Shard {
         interestConfirmed(id, &turn)
     }
 
-    mutating func interestConfirmed(_ id: InterestID, _ turn: inout Turn) {
+    func interestConfirmed(_ id: InterestID, _ turn: inout Turn) {
         for task in interests.confirmed(id, &turn) {
             if let consumer = consumers[task] { runSteps(of: consumer, &turn) }
             guard tasks[task]?.interest == id else { continue }
@@ -95,7 +95,7 @@ extension Shard {
 
     /// Ends subscriptions. Topics subscribed to by name are updated at once. Returns a job that updates the topics
     /// matched by wildcards.
-    mutating func unsubscribe(
+    func unsubscribe(
         _ filters: [TopicFilter], _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Leaving {
         for filter in filters {
@@ -123,7 +123,7 @@ extension Shard {
     }
 
     /// Removes a subscription. The caller must then refresh the topics that it matched.
-    mutating func removeSubscription(_ sessionIndex: SessionIndex, _ filter: TopicFilter, _ turn: inout Turn) {
+    func removeSubscription(_ sessionIndex: SessionIndex, _ filter: TopicFilter, _ turn: inout Turn) {
         guard let removed = sessions[sessionIndex].subscriptions.removeValue(forKey: filter) else { return }
         subscriptions.remove(filter, of: sessions[sessionIndex].connection)
         sessions[sessionIndex].pendingCursorEntries -= removed.cursorEntryCount
@@ -144,7 +144,7 @@ extension Shard {
 
     /// Removes the task of a subscription that has become live or has failed.
     @discardableResult
-    mutating func removeTask(_ id: SubscribeTask.ID, _ turn: inout Turn) -> SubscribeTask? {
+    func removeTask(_ id: SubscribeTask.ID, _ turn: inout Turn) -> SubscribeTask? {
         guard let task = tasks.remove(id) else { return nil }
         if let announcement = task.interest { interests.stopWaiting(for: announcement, &turn) }
         if let sessionIndex = sessions.index(of: task.connection) {
@@ -161,7 +161,7 @@ extension Shard {
     }
 
     /// Ends the task of a subscription, and refuses the subscription.
-    mutating func abandon(_ id: SubscribeTask.ID, _ refusal: Refusal, _ turn: inout Turn) {
+    func abandon(_ id: SubscribeTask.ID, _ refusal: Refusal, _ turn: inout Turn) {
         guard let task = removeTask(id, &turn) else { return }
         if task.holdsInterest { interests.release(task.filter, &turn) }
         if task.responds, let name = task.filter.exact, let sessionIndex = sessions.index(of: task.connection),
@@ -182,7 +182,7 @@ extension Shard {
         turn.refuse(refusal, task.connection, task.reference)
     }
 
-    private mutating func mayFollow(
+    private func mayFollow(
         _ filter: TopicFilter, toDo action: AccessAction, _ channel: ChannelOptions, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) throws(Refusal) {
@@ -225,7 +225,7 @@ extension Shard {
     }
 
     /// Runs the next setup step of a subscription that is not waiting for a confirmation.
-    private mutating func continueSubscribing(
+    private func continueSubscribing(
         _ id: SubscribeTask.ID, _ turn: inout Turn
     ) {
         guard let task = tasks[id], let sessionIndex = sessions.index(of: task.connection) else { return }
@@ -240,7 +240,7 @@ extension Shard {
     /// messages, the log is not needed.
     ///
     /// - Returns: the topics that the session may read; nil if the subscription was refused.
-    mutating func findStarts(
+    func findStarts(
         _ id: SubscribeTask.ID, in names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> [TopicIndex]? {
         guard let task = tasks[id] else { return nil }
@@ -264,7 +264,7 @@ extension Shard {
     /// receives exactly the messages after those offsets.
     ///
     /// - Returns: the topics that exist and that the session may read, in the order of `names`.
-    mutating func advanceToHeads(
+    func advanceToHeads(
         _ names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> [TopicIndex] {
         let names = names.filter { readable($0, sessionIndex) != nil }
@@ -273,7 +273,7 @@ extension Shard {
     }
 
     /// Like ``advanceToHeads(_:_:_:)``, but leaves the permission checks to the caller.
-    mutating func deliverThroughHeads(of names: [TopicName], _ turn: inout Turn) {
+    func deliverThroughHeads(of names: [TopicName], _ turn: inout Turn) {
         let moment = ledger.heads(of: names)
         deliver(moment.batch, &turn)
         topics.deliveredThrough = max(topics.deliveredThrough, moment.sequence)
@@ -284,7 +284,7 @@ extension Shard {
 
     /// Announces a responder or a group member to all nodes before its subscription is live. Any request or message
     /// sent after the subscribe reply can then reach the subscriber.
-    private mutating func announce(
+    private func announce(
         _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         guard let task = tasks[id], let name = task.filter.exact else {
@@ -316,7 +316,7 @@ extension Shard {
 
     /// Advances the heads past offsets that no loop will deliver. These messages were published to a memory topic
     /// before forwarding to this node began.
-    private mutating func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
+    private func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
         let generation = topics[topic].definition.generation
         for (partition, offset) in heads.offsets where partition.generation == generation {
             topics[topic].delivered.advance(partition, to: offset)
@@ -324,7 +324,7 @@ extension Shard {
     }
 
     /// Handles the log's answer about the start position in one topic.
-    mutating func resolved(
+    func resolved(
         _ id: SubscribeTask.ID, _ name: TopicName, _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {

@@ -6,7 +6,7 @@ import Model
 extension Shard {
     /// Runs a session's job immediately if possible. The job is queued if the session has earlier jobs, or if this
     /// turn's topic budget is spent.
-    mutating func runOrEnqueue(
+    func runOrEnqueue(
         _ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let connection = sessions[sessionIndex].connection
@@ -20,7 +20,7 @@ extension Shard {
     }
 
     /// Like ``runOrEnqueue(_:_:_:)``, for checking the permissions of a session.
-    mutating func enqueueAccessCheck(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    func enqueueAccessCheck(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
         let followed = sessions[sessionIndex].feeds.keys.sorted()[...]
         if topicWork.isBusy(with: connection) || topicWork.isExhausted {
@@ -34,7 +34,7 @@ extension Shard {
     }
 
     /// Runs the queued jobs, up to the limit of one turn.
-    mutating func workOnTopics(_ turn: inout Turn) {
+    func workOnTopics(_ turn: inout Turn) {
         topicWork.beginTurn()
         while !topicWork.isExhausted, let (connection, job) = topicWork.next() {
             work(on: job, of: connection, &turn)
@@ -53,11 +53,11 @@ extension Shard {
         }
     }
 
-    private mutating func scheduleTopicWork(_ turn: inout Turn) {
+    private func scheduleTopicWork(_ turn: inout Turn) {
         if topicWork.needsTurn() { turn.schedule(.topicWork, at: .zero) }
     }
 
-    private mutating func work(
+    private func work(
         on job: TopicWork.Job, of connection: ConnectionID, _ turn: inout Turn
     ) {
         var rest: TopicWork.Job? = job
@@ -71,7 +71,7 @@ extension Shard {
     /// Does as much of a job as this turn allows.
     ///
     /// - Returns: the rest of the job; nil if it is done.
-    private mutating func perform(
+    private func perform(
         _ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         switch job {
@@ -90,7 +90,7 @@ extension Shard {
 
     // MARK: Subscribing
 
-    private mutating func start(
+    private func start(
         _ id: SubscribeTask.ID, after last: TopicName?, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         guard let task = tasks[id] else { return nil }
@@ -110,7 +110,7 @@ extension Shard {
         return tasks[id]?.unresolved.isEmpty == true ? .activate(id) : nil
     }
 
-    private mutating func beginActivation(
+    private func beginActivation(
         _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         guard let task = tasks[id] else { return nil }
@@ -127,7 +127,7 @@ extension Shard {
         return .continueActivation
     }
 
-    private mutating func continueActivation(
+    private func continueActivation(
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         let connection = sessions[sessionIndex].connection
@@ -156,7 +156,7 @@ extension Shard {
     }
 
     /// Adds a topic to the wildcard subscription that is becoming live.
-    private mutating func gather(
+    private func gather(
         _ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         guard tasks.activations[task.connection]!.gather(topic) else { return }
@@ -171,7 +171,7 @@ extension Shard {
     /// the topic to it.
     ///
     /// - Returns: whether the topic's messages must be held back until the reply is sent.
-    mutating func gather(_ topic: TopicIndex, _ name: TopicName, _ sessionIndex: SessionIndex) -> Bool {
+    func gather(_ topic: TopicIndex, _ name: TopicName, _ sessionIndex: SessionIndex) -> Bool {
         let connection = sessions[sessionIndex].connection
         guard !tasks.activations.isEmpty, tasks.activations[connection]?.isGathering == true,
             tasks.activations[connection]!.task.filter.matches(name)
@@ -180,14 +180,14 @@ extension Shard {
     }
 
     /// Follows a topic from its current end. Messages are held back until the reader is released.
-    mutating func holdReader(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
+    func holdReader(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         let reading = TopicFeed.Reading(cursor: topics[topic].heads, after: topics.deliveredThrough, isHeld: true)
         let feed = TopicFeed(selectors: selectors(sessionIndex, topics[topic].name), stage: .reading(reading))
         startFeed(feed, sessionIndex, topic, &turn)
     }
 
     /// Sends the reply to a wildcard subscription, with the current cursor of each matching topic.
-    private mutating func reply(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    private func reply(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
         let found = tasks.activations[connection]!.takeGathered()
         let (task, before) = (tasks.activations[connection]!.task, tasks.activations[connection]!.presenceBefore)
@@ -205,7 +205,7 @@ extension Shard {
     }
 
     /// Releases the messages of a topic after the reply was sent.
-    private mutating func release(
+    private func release(
         _ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         guard reader(sessionIndex, topic)?.isHeld == true else { return refresh(sessionIndex, topic, &turn) }
@@ -221,7 +221,7 @@ extension Shard {
 
     /// Finishes an unsubscribe: stops following the topics that no remaining subscription matches. Sends the reply when
     /// all topics are checked.
-    private mutating func leave(
+    private func leave(
         _ leaving: TopicWork.Leaving, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         var leaving = leaving
@@ -256,7 +256,7 @@ extension Shard {
 
     /// Stops following topics that the session may no longer read. Then follows topics that match its wildcards and
     /// that it may read now.
-    private mutating func checkAccess(
+    private func checkAccess(
         _ check: TopicWork.AccessCheck, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         var check = check

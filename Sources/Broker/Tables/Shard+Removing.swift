@@ -2,7 +2,7 @@ import Model
 
 extension Shard {
     /// Reads the rows of a table that publishes are about to delete.
-    mutating func readForRemovals(of name: TopicName, _ turn: inout Turn) {
+    func readForRemovals(of name: TopicName, _ turn: inout Turn) {
         let generation = topics[name]?.definition.generation ?? 0
         for (index, key) in removals[name]?.readable ?? [] {
             let id = turn.newRead(for: .removal(name))
@@ -19,7 +19,7 @@ extension Shard {
 
     /// Refuses the publishes queued for a deleted table. If the table is created again, it is a different table and may
     /// have other permissions.
-    mutating func endRemovals(of name: TopicName, _ turn: inout Turn) {
+    func endRemovals(of name: TopicName, _ turn: inout Turn) {
         for entry in removals.removeValue(forKey: name)?.entries ?? [] {
             sessions.completeDeferredReply(of: entry.connection)
             turn.refuse(.topicUnknown(name), entry.connection, entry.reference)
@@ -28,7 +28,7 @@ extension Shard {
 
     /// Sequences the publishes that were blocked on a row lookup. If the row was not found or could not be read, it is
     /// deleted without its old value.
-    mutating func removalRead(
+    func removalRead(
         _ id: ReadID, _ result: Result<TopicPage, Refusal>, of name: TopicName, _ turn: inout Turn
     ) {
         // The table may have been deleted in the meantime.

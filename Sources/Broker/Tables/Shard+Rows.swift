@@ -61,7 +61,7 @@ extension Shard {
 
     /// Switches a table to per-subscriber checks, because one of its rows has restricted readers. Its subscribers leave
     /// the list that receives every message.
-    mutating func restrict(_ topic: TopicIndex, _ turn: inout Turn) {
+    func restrict(_ topic: TopicIndex, _ turn: inout Turn) {
         guard !topics[topic].isRestricted else { return }
         topics[topic].isRestricted = true
         sendListCursor(topic, &turn)
@@ -72,7 +72,7 @@ extension Shard {
         }
     }
 
-    mutating func readRow(
+    func readRow(
         _ name: TopicName, _ key: String, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
@@ -92,7 +92,7 @@ extension Shard {
     }
 
     /// Replies with a row if it exists and the session may read it.
-    mutating func answer(
+    func answer(
         _ result: Result<TopicPage, Refusal>, ofRow key: String, _ name: TopicName, _ sessionIndex: SessionIndex,
         _ reference: RequestReference, _ turn: inout Turn
     ) {

@@ -1,7 +1,7 @@
 import Model
 
 extension Shard {
-    mutating func createTopic(
+    func createTopic(
         _ create: Command.CreateTopic, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
@@ -27,7 +27,7 @@ extension Shard {
     /// allows it. The session must also be permitted to create the topic and to perform `action`.
     ///
     /// - Throws: a refusal if the topic does not exist and was not created.
-    mutating func findOrCreate(
+    func findOrCreate(
         _ name: TopicName, toDo action: AccessAction, defaults: TopicDefaults? = nil, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) throws(Refusal) -> TopicIndex {
@@ -61,7 +61,7 @@ extension Shard {
         throw .topicUnknown(name)
     }
 
-    mutating func destroyTopic(
+    func destroyTopic(
         _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let action = AuditedAction(.deleteTopic, on: name.text)
@@ -76,7 +76,7 @@ extension Shard {
         }
     }
 
-    mutating func changeTopic(
+    func changeTopic(
         _ name: TopicName, _ retention: Retention?, _ permission: PermissionMask?, _ reference: RequestReference,
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
@@ -94,7 +94,7 @@ extension Shard {
         finishWrite(action, result, reference, sessionIndex, &turn) { .topicChanged($0) }
     }
 
-    mutating func listTopics(
+    func listTopics(
         _ list: Command.ListTopics, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let session = sessions[sessionIndex]
@@ -109,7 +109,7 @@ extension Shard {
 
     /// Resumes listing topics. Returns false if the session has reached its limit of names per turn and must yield to
     /// other sessions.
-    mutating func continueListing(with listing: inout TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn)
+    func continueListing(with listing: inout TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn)
         -> Bool
     {
         let (list, connection) = (listing.list, sessions[sessionIndex].connection)
@@ -138,7 +138,7 @@ extension Shard {
         return true
     }
 
-    mutating func describeTopic(
+    func describeTopic(
         _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         guard let topic = authorize(.read, name, reference, sessionIndex, &turn) else {
@@ -150,7 +150,7 @@ extension Shard {
     }
 
     /// The answer to a `.describe` effect.
-    package mutating func described(
+    package func described(
         _ id: ReadID, _ result: Result<TopicDescription, Refusal>, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(taking: &effects)
@@ -165,7 +165,7 @@ extension Shard {
         }
     }
 
-    mutating func topicPermission(
+    func topicPermission(
         _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         guard let topic = authorize(.read, name, reference, sessionIndex, &turn) else {
@@ -174,7 +174,7 @@ extension Shard {
         turn.answer(.permission(topics[topic].definition), sessions[sessionIndex].connection, reference)
     }
 
-    mutating func readHistory(
+    func readHistory(
         _ history: Command.History, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
@@ -204,7 +204,7 @@ extension Shard {
 
     /// Queues a read for a request. At most ``ShardSettings/catchUpsPerConnection`` reads run at once per connection.
     /// This bounds the memory used for replies if a client sends many requests or reads slowly.
-    mutating func answer(
+    func answer(
         _ reference: RequestReference, by read: TopicRead, for purpose: ReadPurpose, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
@@ -219,7 +219,7 @@ extension Shard {
 
     /// Returns the topic if it exists and the session has the permission for this action. Otherwise, refuses the
     /// request.
-    mutating func authorize(
+    func authorize(
         _ action: AccessAction, _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) -> TopicIndex? {
@@ -233,7 +233,7 @@ extension Shard {
 
     /// Returns the topic if the session may manage it. Otherwise, refuses the request and records the attempt in the
     /// audit log.
-    private mutating func authorize(
+    private func authorize(
         _ action: AuditedAction, _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) -> TopicIndex? {
@@ -246,7 +246,7 @@ extension Shard {
     }
 
     /// Returns the topic if it exists and the session has the permission for this action.
-    private mutating func find(
+    private func find(
         _ name: TopicName, toDo action: AccessAction, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> Result<TopicIndex, Refusal> {
         let principal = sessions[sessionIndex].principal
@@ -300,7 +300,7 @@ extension Shard {
         "a table keeps the newest version of each row, and nothing else: leave \"retention\" out")
 
     /// Records the action in the audit log, and sends the reply when the write is on disk.
-    private mutating func finishWrite(
+    private func finishWrite(
         _ action: AuditedAction, _ result: Result<TopicWrite, Refusal>, _ reference: RequestReference,
         _ sessionIndex: SessionIndex, _ turn: inout Turn, reply: (TopicDefinition) -> Reply
     ) {

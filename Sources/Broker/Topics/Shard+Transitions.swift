@@ -2,7 +2,7 @@ import Model
 
 extension Shard {
     /// Applies a record's change to the definition of a topic.
-    mutating func apply(_ transition: TopicTransition, _ turn: inout Turn) {
+    func apply(_ transition: TopicTransition, _ turn: inout Turn) {
         let known = topics[transition.name]?.definition
         if let known, let after = transition.after, known.generation == after.generation {
             return change(to: after, &turn)
@@ -12,7 +12,7 @@ extension Shard {
     }
 
     /// Adds a new topic. Every session with a matching wildcard follows it from its beginning.
-    private mutating func create(
+    private func create(
         _ definition: TopicDefinition, heads: Cursor, _ turn: inout Turn
     ) {
         let topic = topics.insert(definition, heads: heads)
@@ -30,7 +30,7 @@ extension Shard {
     ///
     /// Sessions that lose read access stop following the topic. Sessions that gain it start following the topic if they
     /// have a matching wildcard.
-    private mutating func change(
+    private func change(
         to definition: TopicDefinition, _ turn: inout Turn
     ) {
         guard let topic = topics.index(of: definition.name), let before = topics[ifKnown: topic]?.definition else {
@@ -55,12 +55,12 @@ extension Shard {
     }
 
     /// Makes sessions stop following a topic that they may no longer read.
-    private mutating func checkReaders(of topic: TopicIndex, _ turn: inout Turn) {
+    private func checkReaders(of topic: TopicIndex, _ turn: inout Turn) {
         for sessionIndex in topics[topic].followerSessions { checkFeedAccess(sessionIndex, topic, &turn) }
     }
 
     /// Removes a deleted topic. All sessions stop following it. Clients that subscribed to it by name are notified.
-    private mutating func end(_ name: TopicName, _ turn: inout Turn) {
+    private func end(_ name: TopicName, _ turn: inout Turn) {
         guard let topic = topics.index(of: name) else { return }
         topics[topic].silent = Cursor()
         groups.topicEnded(name, &topics, &turn)
@@ -80,7 +80,7 @@ extension Shard {
         if let letters = name.deadLetters.flatMap({ topics.index(of: $0) }) { checkReaders(of: letters, &turn) }
     }
 
-    private mutating func joinFollowersOfWildcards(
+    private func joinFollowersOfWildcards(
         _ topic: TopicIndex, isNew: Bool, _ turn: inout Turn
     ) {
         guard let name = topics[ifKnown: topic]?.name else { return }

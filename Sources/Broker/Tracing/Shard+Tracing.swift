@@ -5,7 +5,7 @@ import Model
 // message costs one check of an empty list.
 
 extension Shard {
-    mutating func startTrace(
+    func startTrace(
         _ command: Command.Trace, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let session = sessions[sessionIndex]
@@ -33,14 +33,14 @@ extension Shard {
     }
 
     /// Ends the traces of a connection that is closing.
-    mutating func endTraces(of connection: ConnectionID, _ turn: inout Turn) {
+    func endTraces(of connection: ConnectionID, _ turn: inout Turn) {
         for number in tracing.traces.keys.sorted() where tracing.traces[number]?.connection == connection {
             endTrace(number, &turn)
         }
     }
 
     /// Ends the traces of a session that has lost the permission to monitor.
-    mutating func checkTraces(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    func checkTraces(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let session = sessions[sessionIndex]
         guard !tracing.traces.isEmpty, let refusal = access.monitoringRefusal(for: session.principal) else { return }
         for number in tracing.traces.keys.sorted() where tracing.traces[number]?.connection == session.connection {
@@ -49,7 +49,7 @@ extension Shard {
         }
     }
 
-    private mutating func endTrace(_ number: UInt64, _ turn: inout Turn) {
+    private func endTrace(_ number: UInt64, _ turn: inout Turn) {
         guard let trace = tracing.traces.removeValue(forKey: number) else { return }
         if tracing.traces.isEmpty { turn.cancel(.traces) }
         guard trace.command.follows else { return }
@@ -68,14 +68,14 @@ extension Shard {
         turn.emit(.peerMessage(.trace(order), to: node, loop: 0))
     }
 
-    private mutating func askForMembers(_ number: UInt64, _ turn: inout Turn) {
+    private func askForMembers(_ number: UInt64, _ turn: inout Turn) {
         let id = turn.newRead(for: .trace(number))
         turn.emit(.report(id))
     }
 
     /// Renews the trace orders and reports missing messages. If there was nothing to report, sends an empty reply, so
     /// that the client knows that the trace is still active.
-    mutating func tracesAreDue(_ turn: inout Turn) {
+    func tracesAreDue(_ turn: inout Turn) {
         for number in tracing.traces.keys.sorted() {
             askForMembers(number, &turn)
             tell(number, isDue: true, &turn)
@@ -84,7 +84,7 @@ extension Shard {
     }
 
     /// Handles the cluster status that a trace requested. Sends the trace order to all reachable nodes.
-    mutating func traceReported(
+    func traceReported(
         _ number: UInt64, _ result: Result<StatusReport, Refusal>, _ turn: inout Turn
     ) {
         guard var trace = tracing.traces[number] else { return }
@@ -161,7 +161,7 @@ extension Shard {
     }
 
     /// Handles a report about a trace from an event loop of any node.
-    mutating func traced(_ report: TraceReport, _ turn: inout Turn) {
+    func traced(_ report: TraceReport, _ turn: inout Turn) {
         guard report.id.origin == location.origin, var trace = tracing.traces[report.id.number],
             let sessionIndex = sessions.index(of: trace.connection)
         else { return }
@@ -234,7 +234,7 @@ extension Shard {
 
     /// Marks a trace as ready when all nodes have answered, or after a timeout. Reports the nodes that have not
     /// answered.
-    private mutating func markReadyIfAnswered(_ number: UInt64, _ turn: inout Turn) {
+    private func markReadyIfAnswered(_ number: UInt64, _ turn: inout Turn) {
         guard var trace = tracing.traces[number], !trace.isReady, !trace.answers.isEmpty,
             trace.isAnswered || turn.now.monotonic >= trace.answersDue
         else { return }
@@ -294,14 +294,14 @@ extension Shard {
     }
 
     /// Called when the client can receive more events.
-    mutating func resumeTrace(of connection: ConnectionID, _ turn: inout Turn) {
+    func resumeTrace(of connection: ConnectionID, _ turn: inout Turn) {
         for number in tracing.traces.keys.sorted() where tracing.traces[number]?.connection == connection {
             tracing.traces[number]!.resume()
             tell(number, &turn)
         }
     }
 
-    private mutating func tell(_ number: UInt64, isDue: Bool = false, _ turn: inout Turn) {
+    private func tell(_ number: UInt64, isDue: Bool = false, _ turn: inout Turn) {
         guard let trace = tracing.traces[number] else { return }
         let own = trace.members[location.origin.node]?.name ?? location.origin.node.description
         guard let reply = tracing.traces[number]!.next(isDue: isDue, at: turn.now.wall, node: own) else { return }

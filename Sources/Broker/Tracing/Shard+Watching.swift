@@ -9,7 +9,7 @@ extension Shard {
     private static var subscriberLimit: Int { 20 }
 
     /// Handles a trace order. If the order asks for it, reports whether the topic's subscribers receive its messages.
-    mutating func watch(_ order: TraceOrder, _ turn: inout Turn) {
+    func watch(_ order: TraceOrder, _ turn: inout Turn) {
         if order.isForNode {
             var own = order
             own.isForNode = false
@@ -25,7 +25,7 @@ extension Shard {
         if order.explains { explain(order, &turn) }
     }
 
-    mutating func traceOrdersAreDue(_ turn: inout Turn) {
+    func traceOrdersAreDue(_ turn: inout Turn) {
         tracing.endOrders(at: turn.now.monotonic)
         turn.schedule(.traceOrders, at: tracing.nextEnd)
     }
@@ -34,7 +34,7 @@ extension Shard {
 
     /// Reports the current state of the subscribers, or of a user. A client is reported as receiving only after it has
     /// proved that it is reading.
-    private mutating func explain(_ order: TraceOrder, _ turn: inout Turn) {
+    private func explain(_ order: TraceOrder, _ turn: inout Turn) {
         let (subject, now) = (order.subject, turn.now)
         var events: [TraceEvent] = []
         if let name = subject.topic?.exact {
@@ -124,7 +124,7 @@ extension Shard {
     }
 
     /// Remembers that a subscription was refused, and reports it to traces.
-    mutating func noteRefusal(
+    func noteRefusal(
         of filter: TopicFilter, _ refusal: Refusal, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let refused = RefusedSubscription(
@@ -157,7 +157,7 @@ extension Shard {
     }
 
     /// Tells the other nodes who is connected to this event loop, if that has changed.
-    package mutating func shareUsers(at now: Now, into effects: inout [ShardEffect]) {
+    package func shareUsers(at now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         let outdated = tracing.users.takeOutdated(peers.runs, version: sessions.usersVersion)
@@ -270,7 +270,7 @@ extension Shard {
 
     /// Pings clients to check that they have read their messages. Measures the queued output of clients that do not
     /// answer in time.
-    mutating func receiptsAreDue(_ turn: inout Turn) {
+    func receiptsAreDue(_ turn: inout Turn) {
         for connection in tracing.receipts.unpinged {
             let number = turn.nextNumber()
             tracing.receipts.notePing(number, to: connection)
@@ -281,7 +281,7 @@ extension Shard {
     }
 
     /// The answer to a `.ping` effect.
-    package mutating func pingAnswered(
+    package func pingAnswered(
         _ connection: ConnectionID, _ number: UInt64, at now: Now, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(at: now, taking: &effects)
@@ -301,7 +301,7 @@ extension Shard {
     }
 
     /// The answer to a `.measureOutput` effect.
-    package mutating func outputMeasured(
+    package func outputMeasured(
         _ connection: ConnectionID, _ state: OutputState, at now: Now, into effects: inout [ShardEffect]
     ) {
         var turn = beginTurn(at: now, taking: &effects)
@@ -328,12 +328,12 @@ extension Shard {
     }
 
     /// Ends the checks of a connection that is closing.
-    mutating func dropReceipts(of connection: ConnectionID, _ turn: inout Turn) {
+    func dropReceipts(of connection: ConnectionID, _ turn: inout Turn) {
         tell(tracing.receipts.remove(connection), &turn) { _ in nil }
     }
 
     /// Reports the results of checks. A trace is ready when all the checks that it is waiting for have completed.
-    private mutating func tell(
+    private func tell(
         _ checks: [ReceiptChecks.Check], _ turn: inout Turn, event: (ReceiptChecks.Check) -> TraceEvent?
     ) {
         var traces: [TraceID] = []
@@ -349,7 +349,7 @@ extension Shard {
     }
 
     /// Reports the delivery outcome for each subscriber. Whether the clients have read the messages is reported later.
-    private mutating func reportDeliveries(_ events: [TraceEvent], _ index: Int, _ turn: inout Turn) {
+    private func reportDeliveries(_ events: [TraceEvent], _ index: Int, _ turn: inout Turn) {
         report(events, index, &turn)
         let before = tracing.receipts.count
         for event in events where event.kind == .delivery && event.outcome.map(Self.dependsOnReading) == true {
@@ -364,7 +364,7 @@ extension Shard {
     // MARK: Messages
 
     /// Reports messages that clients of this loop have published, and publishes that were refused.
-    mutating func trace(
+    func trace(
         _ batch: PublishBatch, _ results: [Result<Receipt, Refusal>], _ turn: inout Turn
     ) {
         var next = 0
@@ -406,7 +406,7 @@ extension Shard {
     }
 
     /// Reports what will happen to a message on this loop, before it is delivered.
-    mutating func trace(
+    func trace(
         _ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         for index in tracing.watches.indices {
@@ -468,7 +468,7 @@ extension Shard {
     }
 
     /// Reports the messages and gaps that a session receives while it catches up from the log.
-    mutating func trace(
+    func trace(
         _ items: some Collection<Sequenced>, _ gaps: [Gap] = [], fromLogTo sessionIndex: SessionIndex,
         _ topic: TopicIndex,
         _ turn: inout Turn
@@ -499,7 +499,7 @@ extension Shard {
     }
 
     /// Reports which member of a group receives a message.
-    mutating func trace(
+    func trace(
         _ work: GroupDelivery, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
         let (name, client) = (work.key.topic, client(sessionIndex))
@@ -515,7 +515,7 @@ extension Shard {
     }
 
     /// Reports that the connection of a subscriber has closed.
-    mutating func traceEnd(_ end: SessionEnd, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
+    func traceEnd(_ end: SessionEnd, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let client = client(sessionIndex)
         for index in tracing.watches.indices {
             let subject = tracing.watches[index].subject
@@ -527,7 +527,7 @@ extension Shard {
         }
     }
 
-    private mutating func report(_ events: [TraceEvent], _ index: Int, _ turn: inout Turn) {
+    private func report(_ events: [TraceEvent], _ index: Int, _ turn: inout Turn) {
         let id = tracing.watches[index].id
         let report = TraceReport(
             id: id, events: events, leftOut: tracing.takeLeftOut(index), node: location.origin.node, loop: location.loop

@@ -46,7 +46,7 @@ package final class FrontLoop {
     /// Sends the node's webhooks. Set only on the first loop, and only if webhooks are configured.
     var webhooks: WebhookDriver?
     var queuedReplies = QueuedReplies()
-    private var shard: Shard
+    private let shard: Shard
     let ledger: any Ledger
     private var effects: [ShardEffect] = []
     private var isExecuting = false

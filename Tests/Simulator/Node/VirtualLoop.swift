@@ -10,7 +10,7 @@ final class VirtualLoop {
     private unowned let world: World
     private let index: Int
     private let ledger: LoopLedger
-    private var shard: Shard
+    private let shard: Shard
     private var effects: [ShardEffect] = []
     private var isRunningEffects = false
     private var later: [(VirtualLoop) -> Void] = []

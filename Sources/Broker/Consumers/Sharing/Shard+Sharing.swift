@@ -42,7 +42,7 @@ extension Shard {
             principal: sessions[sessionIndex].principal)
     }
 
-    mutating func announceMembership(_ id: ConsumerSubscription.ID, of consumer: Consumer, _ turn: inout Turn) {
+    func announceMembership(_ id: ConsumerSubscription.ID, of consumer: Consumer, _ turn: inout Turn) {
         guard let member = member(id, of: consumer), let session = consumer.sessions.last else { return }
         let known = consumer.subscriptions.memberships[id]
         let key = known ?? PresenceKey(.sharingConsumer, in: .consumers, connection: "\(session)/\(turn.nextNumber())")
@@ -61,7 +61,7 @@ extension Shard {
     }
 
     /// Tries again to join the groups that were full when the consumer resumed.
-    mutating func rejoinGroups(_ consumer: Consumer, _ turn: inout Turn) {
+    func rejoinGroups(_ consumer: Consumer, _ turn: inout Turn) {
         for (id, key) in consumer.subscriptions.memberships where !sharing.isAnnounced(key) {
             announceMembership(id, of: consumer, &turn)
         }
@@ -69,7 +69,7 @@ extension Shard {
 
     /// Queues a message that a group has assigned to a member on this loop. If the member cannot take the message,
     /// sends it back to the group.
-    mutating func accept(
+    func accept(
         _ record: Record, _ assignment: ConsumerMessage.Assignment, from group: ConsumerKey, for id: ConsumerID,
         isRedelivery: Bool, _ turn: inout Turn
     ) {
@@ -90,7 +90,7 @@ extension Shard {
     // MARK: Dispatchers
 
     /// Handles a member that joined, left or changed, on any node.
-    mutating func sharingMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
+    func sharingMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         guard let key = sharing.apply(event, &turn) else { return }
         directory?.setHasMembers(sharing[key]?.count ?? 0 > 0, group: key, &turn)
         placeDispatcher(of: key, &turn)
@@ -106,7 +106,7 @@ extension Shard {
     }
 
     /// Opens a group's dispatcher if the group's oldest member is on this loop. Otherwise, closes the dispatcher.
-    mutating func placeDispatcher(of key: ConsumerKey, _ turn: inout Turn) {
+    func placeDispatcher(of key: ConsumerKey, _ turn: inout Turn) {
         let (oldest, running) = (sharing[key]?.oldestMember, sharing[key]?.dispatcher.flatMap { consumers[$0] })
         guard let oldest, oldest.address.origin == location.origin, oldest.address.loop == location.loop else {
             if let running { close(running, &turn) }
@@ -137,7 +137,7 @@ extension Shard {
     }
 
     /// Gives a dispatcher's next delivery to a member. Returns false if it must wait.
-    mutating func dispatch(
+    func dispatch(
         _ delivery: PendingDelivery, _ item: Sequenced, of dispatcher: Consumer, _ turn: inout Turn
     ) -> Bool {
         guard let topic = topics.index(of: delivery.topic) else { return false }
@@ -157,7 +157,7 @@ extension Shard {
     }
 
     /// Handles a message that a member has completed or could not take.
-    mutating func returned(_ assignment: ConsumerMessage.Assignment, isCompleted: Bool, _ turn: inout Turn) {
+    func returned(_ assignment: ConsumerMessage.Assignment, isCompleted: Bool, _ turn: inout Turn) {
         guard let dispatcher = consumers[assignment.dispatcher.id], dispatcher.address == assignment.dispatcher,
             dispatcher.window.contains(assignment.delivery)
         else { return }
