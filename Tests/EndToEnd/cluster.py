@@ -217,6 +217,7 @@ class Cluster:
             for node in self.nodes:
                 node.await_ready()
             self.await_members(len(self.nodes))
+            self.await_equal_vectors()
         except BaseException:
             self.__exit__()
             raise
@@ -233,22 +234,47 @@ class Cluster:
     def running(self):
         return [node for node in self.nodes if node.process.poll() is None]
 
+    def _statuses(self):
+        return [node.get("/api/v1/cluster") for node in self.running()]
+
+    def await_topic(self, name):
+        """Waits until all running nodes have a topic. Unlike `await_equal_vectors`, this works under load."""
+        for node in self.running():
+            eventually(f"{node.name} has {name}", lambda: node.call("GET", f"/api/v1/topics/{name}")[0] == 200)
+
     def await_members(self, count):
-        """Waits until every running node sees `count` living members."""
+        """Waits until every running node is connected to the same `count` members, including itself."""
 
         def agreed():
-            return all(len(alive(node)) == count for node in self.running())
+            # `boot` tells a restarted node from its killed process, which the others may still consider alive.
+            views = [{(each["id"], each["boot"]) for each in _connected(status)} for status in self._statuses()]
+            return all(len(view) == count and view == views[0] for view in views)
 
         eventually(f"every node sees {count} living members", agreed)
 
     def await_equal_vectors(self):
-        """Waits until all running nodes have the same records."""
+        """Waits until all running nodes have the same records, including those that were only `accepted`."""
 
         def equal():
-            vectors = [node.get("/api/v1/cluster")["vector"] for node in self.running()]
-            return all(vector == vectors[0] for vector in vectors)
+            statuses = self._statuses()
+            running = {status["node"]["id"] for status in statuses}
+            # A vector counts only synced records. The lag also counts those that no node has synced yet.
+            return all(
+                status["vector"] == statuses[0]["vector"]
+                and running <= {each["id"] for each in _connected(status) if each["lag"] == 0}
+                for status in statuses
+            )
 
         eventually("every node holds the same records", equal)
+
+
+def _connected(status):
+    return [member for member in status["members"] if member["state"] == "alive" and member["connected"]]
+
+
+def living(node):
+    """The members that are alive or only suspected. On a busy machine, any member can be suspected for a moment."""
+    return [each["name"] for each in node.get("/api/v1/cluster")["members"] if each["state"] in ("alive", "suspect")]
 
 
 def alive(node):

@@ -449,12 +449,17 @@ def test_every_position_of_a_dead_node_recovers_exactly(nodes, raw, name):
         list(pool.map(lambda index: publish_all(nodes[index], name, range(index, 60, 3)), range(3)))
     received = [ann.push()["pub"] for _ in range(60)]
     assert [each["offset"] for each in received] == list(range(1, 61))
+    # A loop reports the order at most 5 ms later. Two round trips show that it has run its timers since, and the next
+    # record follows the report to the other nodes.
+    time.sleep(0.01)
+    for _ in range(2):
+        ann.ask("presence_stats", channel=name)
+    publish(nodes[0], f"closed:{name}", 0)
     nodes.await_equal_vectors()
     nodes[0].kill()
     try:
         moved = raw(nodes[1], "ann")
-        # The order of the last publications may not have been reported.
-        for offset in range(45):
+        for offset in range(60):
             found = data_of(moved.recover(name, {"offset": offset, "epoch": epoch}))
             assert sorted(found) == sorted(each["data"] for each in received[offset:]), offset
             moved.ask("unsubscribe", channel=name)

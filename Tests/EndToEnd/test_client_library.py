@@ -40,6 +40,7 @@ def test_failover_to_another_node_and_back_neither_loses_nor_repeats_messages(fr
     program = Program("follow.mjs", library, ",".join(node.url for node in fresh_three), topic, count)
     try:
         program.until("acknowledged", 50)
+        fresh_three.await_topic(topic)
         by_name = {node.name: node for node in fresh_three}
         for killed in range(2):
             victim = by_name[program.until("connected", killed + 1)[-1]["node"]]
@@ -108,6 +109,7 @@ def test_all_kinds_of_subscriptions_receive_everything_while_nodes_are_killed(fr
         say("got", got);
     """)
     by_name = {node.name: node for node in fresh_three}
+    fresh_three.await_topic(topic)
     for killed in range(3):
         program.until("published", 3 * killed + 2)
         victim = by_name[program.until("connected", killed + 1)[-1]]
@@ -147,7 +149,8 @@ def test_a_message_that_is_resent_after_a_crash_is_delivered_once(fresh_three, l
         return answer["data"]
 
     assert first.call("POST", "/api/v1/topics", {"name": topic})[0] == 201
-    publish(first, 0, ack="replicated")
+    publish(first, 0)
+    fresh_three.await_equal_vectors()
     program = Program("repeated.mjs", library, f"{first.url},{second.url}", topic)
     try:
         assert program.until("event") == [0]

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from cluster import Node, alive, eventually
+from cluster import LIMIT, Node, alive, eventually, living
 from live import Refused, live
 
 
@@ -129,7 +129,7 @@ def test_a_node_that_was_considered_dead_catches_up_on_a_memory_topic(fresh_thre
     silent = fresh_three[1].process
     silent.send_signal(signal.SIGSTOP)
     try:
-        eventually("the others consider the silent node dead", lambda: "node-2" not in alive(fresh_three[0]))
+        eventually("the others consider the silent node dead", lambda: "node-2" not in living(fresh_three[0]))
         for number in range(50):
             a.publish(topic, number, ack="accepted")
     finally:
@@ -142,7 +142,7 @@ def test_every_node_lists_all_members(three):
     for node in three:
         status = node.get("/api/v1/cluster")
         assert any(status["node"] == {"id": member["id"], "name": member["name"]} for member in status["members"])
-        assert sorted(alive(node)) == ["node-1", "node-2", "node-3"]
+        eventually("all are alive", lambda: sorted(alive(node)) == ["node-1", "node-2", "node-3"])
         assert {member["listen"] for member in status["members"]} == {each.front for each in three}
 
 
@@ -177,14 +177,14 @@ def test_forged_packets_are_counted_and_have_no_effect(three):
     )
     target_before = target.metric("roost_bus_frames_refused_total")
     bus_host, bus_port = target.bus.split(":")
-    with socket.create_connection((bus_host, int(bus_port)), 10) as wire:
+    with socket.create_connection((bus_host, int(bus_port)), LIMIT) as wire:
         wire.sendall(b"\x00SP\x00\x00\x50\x00\x00")  # nanomsg's TCP greeting of a PUSH socket
         wire.recv(8)
         wire.sendall((64).to_bytes(8, "big") + b"\x5a" * 64)
         eventually(
             "a forged frame is counted", lambda: target.metric("roost_bus_frames_refused_total") > target_before
         )
-    with socket.create_connection((bus_host, int(bus_port)), 10) as wire:
+    with socket.create_connection((bus_host, int(bus_port)), LIMIT) as wire:
         wire.sendall(b"\x00SP\x00\x00\x50\x00\x00" + b"\xff" * 16)  # an impossible length
     three.await_members(3)
     with live(target) as client:
@@ -200,7 +200,7 @@ def test_ten_thousand_wildcards_of_one_client_do_not_disturb_others(fresh_three,
     bystander.create("quiet")
     assert bystander.replicate("quiet", 1)["offset"] == 1
     assert all(flooder.other()["ok"] for _ in filters)
-    assert one.name in alive(other)
+    assert one.name in living(other)
     flooder.close()
     assert bystander.replicate("quiet", 2)["offset"] == 2
-    assert one.name in alive(other)
+    assert one.name in living(other)

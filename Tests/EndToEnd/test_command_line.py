@@ -149,6 +149,7 @@ def test_a_message_that_is_resent_after_a_crash_is_printed_once(fresh_three, top
     first, second, third = fresh_three
     output_of(roost(first, "topics", "create", topic))
     output_of(roost(first, "pub", topic, "0", "--ack", "replicated"))
+    fresh_three.await_equal_vectors()
     follower = subprocess.Popen(
         [str(BINARY), "sub", topic, "--since", "beginning", "--count", "3", "--json"]
         + [word for node in (first, second) for word in ("--url", f"http://{node.front}")],

@@ -116,7 +116,8 @@ def test_a_node_recovers_from_a_temporary_disk_fault(troubled, topic, fault, wor
     there = Writer(b, topic, ack="replicated")
     there.number = 10_000
     there.publish_many(50)
-    assert len(alive(b)) == 3 and a.call("GET", "/readyz")[0] == 503
+    eventually("all are alive", lambda: len(alive(b)) == 3)
+    assert a.call("GET", "/readyz")[0] == 503
     disk.set_fault("ok")
     begun = time.monotonic()
     eventually("the node accepts messages again", lambda: here.publish() is None)
@@ -155,7 +156,7 @@ def test_a_node_refuses_messages_after_a_failed_sync_until_it_restarts(troubled,
     there = Writer(b, topic, ack="replicated")
     there.number = 10_000
     there.publish_many(50)
-    assert len(alive(b)) == 3
+    eventually("all are alive", lambda: len(alive(b)) == 3)
     assert a.stop() == 0
     a.start()
     here.publish_many(5)

@@ -65,6 +65,7 @@ def test_a_new_client_receives_all_later_messages(three):
             assert message["content"] == str(number)
             assert isinstance(message["id"], int) and 0 < message["id"] < 1 << 53
             reader.close()
+            three.await_equal_vectors()  # or the next reader could receive this message too
     finally:
         writer.close()
 

@@ -7,7 +7,7 @@ import time
 import pytest
 from websockets.exceptions import InvalidHandshake
 
-from cluster import eventually
+from cluster import alive, eventually
 from live import LIMIT, Gone, Live, Refused
 from test_cluster import subscribe_when_known
 
@@ -155,6 +155,7 @@ def test_a_killed_node_costs_no_subscriber_a_message(fresh_three, connect_client
     with_client = connect_client(cluster[0])
     with_client.create(topic)
     with_client.replicate(topic, {"by": "first", "n": 0})
+    cluster.await_equal_vectors()
     publishers = [Publisher(f"p{i}", rotated(cluster, i), topic, count, ack="replicated") for i in range(3)]
     subscribers = [Subscriber(rotated(cluster, i), topic, 3 * count + 1) for i in range(6)]
     for each in (*subscribers, *publishers):
@@ -209,7 +210,7 @@ def test_messages_stored_by_a_killed_node_are_replicated_after_its_restart(fresh
     stop.set()
     writer.join(LIMIT)
     assert not writer.is_alive()
-    cluster.await_members(2)
+    eventually("the others miss it", lambda: all(len(alive(node)) == 2 for node in cluster.running()))
     victim.start()
     cluster.await_members(3)
     cluster.await_equal_vectors()
@@ -240,5 +241,5 @@ def test_a_clean_stop_disconnects_clients_with_1012(fresh_three, connect_client,
     assert cluster[0].stop() == 0
     assert client.expect_close() == 1012
     other = connect_client(cluster[1])
-    other.subscribe(topic, since="beginning")
+    subscribe_when_known(other, topic, since="beginning")
     assert other.event()["data"] == "x"

@@ -200,6 +200,7 @@ def test_a_feed_continues_at_another_node_and_after_a_restart(fresh_three, datab
     flags = ["--url", f"http://{fresh_three[1].front}", "--table", "orders", "--topic-prefix", f"{topic}/", "--install"]
     with Feeding(fresh_three[0], path, *flags, "--ack", "replicated") as feeding:
         feeding.await_up_to_date()
+        fresh_three.await_equal_vectors()
         fresh_three[0].kill()
         connection.execute("INSERT INTO orders VALUES (7, 'dan', 7)")
         eventually("another node has the row", lambda: "7" in rows_of(fresh_three[1], f"{topic}/orders"))

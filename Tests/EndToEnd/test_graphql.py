@@ -10,6 +10,7 @@ from gql.transport.websockets import WebsocketsTransport
 from graphql import GraphQLObjectType, print_schema
 from websockets.exceptions import ConnectionClosed
 
+from cluster import eventually
 from live import LIMIT, connect
 from tokens import token
 
@@ -60,8 +61,8 @@ def test_the_library_queries_mutates_and_subscribes_at_any_node(three, topic, co
         async with client(three[0]) as writer, client(three[1]) as reader:
             made = await writer.execute(ask(create, name=topic))
             assert made == {"createTopic": {"name": topic, "kind": "STREAM"}}
-            while not (await reader.execute(gql("{ topics { name } }")))["topics"]:
-                await asyncio.sleep(0.05)
+            three.await_equal_vectors()
+            assert {"name": topic} in (await reader.execute(gql("{ topics { name } }")))["topics"]
             receipt = None
             for number in range(3):
                 receipt = await writer.execute(ask(publish, topic=topic, message={"n": number}))
@@ -242,6 +243,8 @@ def test_a_presence_subscription_works_across_nodes(three, topic, connect_client
     three.await_equal_vectors()
     early = connect_client(three[0])
     early.subscribe(topic, presence=True)
+    remote = connect_client(three[1])
+    eventually("the second node lists the member", lambda: remote.ask("presence", topicName=topic)["members"])
     watch = "subscription ($topic: String!) { presence(topic: $topic) { topic event count member { ...M } members { ...M } } }"
     watch += " fragment M on TopicMember { user node connection since state }"
     here = {"node": "node-1", "connection": early.session["data"]["sessionId"]}
@@ -272,7 +275,7 @@ def test_a_presence_subscription_works_across_nodes(three, topic, connect_client
     for each in updates[1:]:
         assert each["members"] is None and (each["member"]["node"], each["member"]["connection"]) == ("node-3", session)
     assert updates[1]["member"]["state"] is None and updates[2]["member"]["state"] == {"mood": "good"}
-    assert len(early.ask("presence", topicName=topic)["members"]) == 1
+    eventually("one member is left", lambda: len(early.ask("presence", topicName=topic)["members"]) == 1)
 
 
 def test_presence_of_an_unknown_topic_is_refused(guarded):

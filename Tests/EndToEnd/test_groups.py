@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from cluster import BINARY, Cluster, alive, eventually
+from cluster import BINARY, Cluster, eventually, living
 from live import LIMIT, Gone, Refused
 from relay import Relay
 from test_cluster import subscribe_when_known
@@ -110,9 +110,11 @@ def test_a_message_becomes_a_dead_letter_after_five_attempts(three, connect_clie
     workers = [Worker(connect_client(node), topic, acknowledging=False, ack=True, ackTimeout=300) for node in three.nodes[:2]]
     publisher.publish(topic, {"poison": True}, key="k")
 
+    reader = connect_client(three[2])
+
     def letters():
         try:
-            return connect_client(three[2]).history(f"$dead/{topic}")
+            return reader.history(f"$dead/{topic}")
         except Refused as refused:
             assert refused.code == "TOPIC_NOT_FOUND"
 
@@ -314,7 +316,7 @@ def test_acks_are_resent_if_they_cannot_reach_the_delivering_node(held_up, conne
     while (answer := asker.other())["id"] != "last":
         pass
     assert answer["code"] == "RATE_LIMIT_EXCEEDED", "there was no space for the acks either"
-    assert sorted(alive(cluster[1])) == sorted(node.name for node in cluster.nodes)
+    assert sorted(living(cluster[1])) == sorted(node.name for node in cluster.nodes)
     relay.resume()
 
     def left():

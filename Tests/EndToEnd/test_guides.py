@@ -18,6 +18,8 @@ GUIDES = [
     "ChatRooms", "Notifications", "WorkQueues", "RequestsAndReplies", "Tables", "SQL", "CommandLine",
     "FromCentrifugo", "FromSocketIO", "FromNATS",
 ]  # fmt: skip
+# In these guides, each program prints all its output before the next one starts.
+FINISHED_AT_ONCE = {"ChatRooms"}
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```(?:\n\n```text\n(.*?)^```)?", re.MULTILINE | re.DOTALL)
 
 
@@ -97,13 +99,22 @@ def test_a_guide_works(guide, tmp_path, installed):  # noqa: F811
         follow(blocks, Reader(tmp_path, installed, [f"127.0.0.1:{free_port()}"]))
     else:
         with Cluster(3) as nodes:
-            follow(blocks, Reader(tmp_path, installed, [node.front for node in nodes]))
+            reader = Reader(tmp_path, installed, [node.front for node in nodes])
+
+            def settle():
+                if guide in FINISHED_AT_ONCE:
+                    reader.finish()
+                nodes.await_equal_vectors()
+
+            follow(blocks, reader, settle)
 
 
-def follow(blocks, reader):
+def follow(blocks, reader, settle=lambda: None):
+    """Runs the blocks. `settle` stands for the time that a person needs between two of them."""
     try:
         for language, source, shown in blocks:
             reader.follow(language, source, shown)
+            settle()
         reader.finish()
     finally:
         reader.end()

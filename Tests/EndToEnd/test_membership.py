@@ -116,6 +116,7 @@ def test_a_member_that_never_came_back_is_absent_and_can_be_forgotten(fresh_thre
         node.stop()
     a.start()
     b.start()
+    fresh_three.await_members(2)
     await_state(a, "node-3", "absent")
     assert a.call("DELETE", f"{MEMBERS}/node-3")[0] == 200
     await_members(b, ["node-1", "node-2"])

@@ -258,7 +258,9 @@ def test_a_will_is_published_unless_the_client_disconnects_or_returns(three, top
     assert reader.message().payload == b"delayed"
     silent = Client(three[1], keep_alive=1, will=Will(topic, b"silent", delay=3_000, retain=True))
     assert silent.expect(DISCONNECT) == b"\x8d"
-    assert reader.message().payload == subscriber(three[0], topic).message().payload == b"silent"
+    assert reader.message().payload == b"silent"
+    three.await_equal_vectors()
+    assert subscriber(three[0], topic).message().payload == b"silent"
 
 
 def test_system_topics_are_read_only_metrics(node):

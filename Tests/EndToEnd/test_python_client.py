@@ -101,7 +101,6 @@ def test_a_simple_consumer_survives_the_loss_of_two_of_three_nodes(fresh_three, 
 
     async def publish():
         async with Roost(urls) as roost:
-            await roost.create_topic(topic)
             for number in range(count):
                 if number in (200, 400):
                     await until(lambda: len(consumer.lines) > number - 50)
@@ -112,6 +111,8 @@ def test_a_simple_consumer_survives_the_loss_of_two_of_three_nodes(fresh_three, 
                 # A single node can store messages, but not replicate them.
                 await roost.publish(topic, number, ack="replicated" if number < 400 else "stored")
 
+    assert fresh_three[0].call("POST", "/api/v1/topics", {"name": topic})[0] == 201
+    fresh_three.await_equal_vectors()
     consumer = Consumer(installed, program, topic, *urls)
     try:
         run(publish)
@@ -133,6 +134,7 @@ def test_all_kinds_of_subscriptions_receive_everything_while_nodes_are_killed(fr
             roost.on("gap", gaps.append)
             roost.on("connected", moves.append)
             await roost.create_topic(topic)
+            fresh_three.await_equal_vectors()
             named = await roost.subscribe(topic)
             wild = await roost.subscribe("test/#")
             even = await roost.subscribe(topic, filters={"even": True})

@@ -36,6 +36,7 @@ class Load:
         self.subscribers = [Subscriber(rotated(fronts, i), topic, 1 << 60, connect) for i in range(3)]
         with live(cluster[0], cluster[0].token) as client:
             client.create(topic)
+        cluster.await_topic(topic)
         for each in self.subscribers:
             each.start()
             assert each.subscribed.wait(LIMIT)

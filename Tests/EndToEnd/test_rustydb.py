@@ -119,6 +119,7 @@ def test_subscriptions_on_one_connection_have_separate_ids_and_positions(three, 
     writer = connect_client(three[0])
     writer.create(topic)
     writer.replicate(topic, {"n": 0})
+    three.await_equal_vectors()
     with Client(three[1]) as client:
         all_of_it = {"type": "subscribe", "id": "all", "payload": {"topic": topic, "since": "beginning"}}
         assert client.ask(all_of_it)["payload"]["status"] == "subscribed"
@@ -262,6 +263,7 @@ def test_watching_a_collection_can_resume_at_another_node(three, connect_client,
     writer = connect_client(three[0])
     writer.create(topic, kind="table")
     writer.replicate(topic, {"n": 1}, key="a")
+    three.await_equal_vectors()
     with watch(three[0], topic) as client:
         answer = client.receive()["payload"]
         assert (answer["status"], answer["collection"]) == ("subscribed", topic) and answer["resumeToken"]
