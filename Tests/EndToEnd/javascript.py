@@ -66,6 +66,10 @@ class Program:
             self.said.append(json.loads(line) if line.startswith("[") else ["words", line])
         return self.of(what)
 
+    def tell(self, line):
+        """Writes a line to the program's standard input."""
+        print(line, file=self.process.stdin, flush=True)
+
     def poll(self):
         """Reads the available output without waiting. Returns False, so that it can be combined with `or`."""
         while not self._lines.empty():

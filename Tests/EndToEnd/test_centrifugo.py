@@ -261,6 +261,7 @@ def test_tokens_expire_unless_they_are_refreshed(tmp_path, raw):
         assert ann.ask("sub_refresh", channel="$kept", token=signed("ann", channel="$kept"))["ttl"] > 3_000
         assert ann.push() == {"channel": "$lapsing", "unsubscribe": {"code": 2501, "reason": "subscription expired"}}
         assert ann.ask("publish", channel="$kept", data=1) == {}
+        assert silent.socket.recv(LIMIT) == "{}"  # a ping, which `frame` would answer
         assert (lapsing.frame(), silent.frame()) == ({"close": 3005}, {"close": 3012})
 
 

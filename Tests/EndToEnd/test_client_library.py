@@ -36,8 +36,7 @@ def script(library, topic):
 
 
 def test_failover_to_another_node_and_back_neither_loses_nor_repeats_messages(fresh_three, library, topic):
-    count = 1_500
-    program = Program("follow.mjs", library, ",".join(node.url for node in fresh_three), topic, count)
+    program = Program("follow.mjs", library, ",".join(node.url for node in fresh_three), topic, 1_500)
     try:
         program.until("acknowledged", 50)
         fresh_three.await_topic(topic)
@@ -50,14 +49,15 @@ def test_failover_to_another_node_and_back_neither_loses_nor_repeats_messages(fr
             victim.start()
             fresh_three.await_members(3)
             program.until("acknowledged", len(program.of("acknowledged")) + 50)
+        program.tell("stop")
         program.until("waiting")
+        count = len(program.of("acknowledged"))
         assert program.until("event", count) == list(range(count))
         assert program.of("acknowledged") == list(range(count))
         assert program.of("gap") == [] and program.of("error") == []
         last = [count - 3, count - 2, count - 1]
         assert program.of("described") == [{"name": topic, "listed": [topic], "last": last}]
-        program.process.stdin.write("destroy\n")
-        program.process.stdin.flush()
+        program.tell("destroy")
         program.until("destroyed")
         assert program.process.wait(LIMIT) == 0
     finally:
@@ -67,8 +67,9 @@ def test_failover_to_another_node_and_back_neither_loses_nor_repeats_messages(fr
 def test_the_client_tries_the_next_node_if_the_first_is_unreachable(node, library, topic):
     program = Program("follow.mjs", library, f"ws://127.0.0.1:9,{node.url}", topic, 3)
     try:
+        program.tell("stop")
         program.until("waiting")
-        assert program.until("event", 3) == [0, 1, 2]
+        assert program.until("event", 3)[:3] == [0, 1, 2]
     finally:
         program.end()
 
@@ -76,6 +77,8 @@ def test_the_client_tries_the_next_node_if_the_first_is_unreachable(node, librar
 def test_all_kinds_of_subscriptions_receive_everything_while_nodes_are_killed(fresh_three, script, topic):
     count = 600
     program = script.start(fresh_three.nodes, f"const count = {count};" + """
+        let connections = 0;
+        roost.on("connected", () => (connections += 1));
         roost.on("connected", ({ node }) => say("connected", node));
         roost.on("gap", (gap) => say("gap", gap));
         await roost.createTopic(topic);
@@ -98,6 +101,7 @@ def test_all_kinds_of_subscriptions_receive_everything_while_nodes_are_killed(fr
           }
         })();
         for (let n = 0; n < count; n += 1) {
+          await until(() => connections > n / 150); // one node is killed for every 150 messages
           const options = { ack: "replicated", messageId: `${topic} ${n}` };
           while ((await code(roost.publish(topic, { n, isEven: n % 2 === 0 }, options))) !== "settled");
           if (n % 50 === 0) say("published", n);
@@ -396,6 +400,7 @@ def test_presence_is_correct_after_a_failover(fresh_three, script, connect_clien
         roost.on("connected", () => say("connected"));
         await roost.subscribe(topic, { onPresence: seen });
         await roost.setPresence(topic, { name: "me" });
+        say("ready");
         await new Promise(() => {});
     """)  # fmt: skip
     ids = {each: each.session["data"]["sessionId"] for each in (stays, leaves)}
@@ -405,6 +410,7 @@ def test_presence_is_correct_after_a_failover(fresh_three, script, connect_clien
         last = program.until("members", len(program.of("members")))[-1]
         return sorted([*(ids[each] for each in others), last["own"]]) == last["all"] or program.poll()
 
+    program.until("ready")
     eventually("both are shown", lambda: shown(stays, leaves))
     first.kill()
     leaves.close()

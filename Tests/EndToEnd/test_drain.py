@@ -73,7 +73,7 @@ def test_a_drained_node_moves_its_clients_and_remains_a_replica(two, connect_cli
 
 def test_clients_that_have_not_moved_stay_after_an_undo(two, connect_client, topic):
     a = two[0]
-    clients = [connect_client(a) for _ in range(40)]
+    clients = []
 
     def count_connected():
         count = 0
@@ -85,9 +85,13 @@ def test_clients_that_have_not_moved_stay_after_an_undo(two, connect_client, top
                 pass
         return count
 
-    for method in ("POST", "POST", "DELETE", "DELETE"):
-        assert a.call(method, f"{DRAIN}?seconds=3")[0] == 200
-    remaining = count_connected()
+    def drain_and_undo():
+        clients[:] = [connect_client(a) for _ in range(40)]
+        for method in ("POST", "POST", "DELETE", "DELETE"):
+            assert a.call(method, f"{DRAIN}?seconds=3")[0] == 200
+        return count_connected()
+
+    remaining = eventually("the undo comes within the window", drain_and_undo)
     # A request that nobody answers times out after the window, by the same clock that would move the clients.
     caller = connect_client(a)
     caller.create(topic)

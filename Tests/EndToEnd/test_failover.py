@@ -5,7 +5,7 @@ import threading
 import time
 
 import pytest
-from websockets.exceptions import InvalidHandshake
+from websockets.exceptions import ConnectionClosed, InvalidHandshake
 
 from cluster import alive, eventually
 from live import LIMIT, Gone, Live, Refused
@@ -16,7 +16,7 @@ WHOLE_LIMIT = 600
 
 
 # Errors of a client whose node is gone, or whose proxy currently has no node.
-LOST = (Gone, OSError, TimeoutError, AssertionError, InvalidHandshake)
+LOST = (Gone, ConnectionClosed, OSError, TimeoutError, AssertionError, InvalidHandshake)
 
 
 def connected(node):
@@ -101,7 +101,7 @@ class Subscriber(threading.Thread):
                     self._ids.add(event.get("messageId", object()))
                     self.seen.append((event["data"]["by"], event["data"]["n"]))
                     distinct.add(self.seen[-1])
-                except (Gone, OSError, TimeoutError, InvalidHandshake):
+                except (Gone, ConnectionClosed, OSError, TimeoutError, InvalidHandshake):
                     client, turn = None, turn + 1
                     self.moves += 1
                     time.sleep(0.05)
@@ -157,8 +157,11 @@ def test_a_killed_node_costs_no_subscriber_a_message(fresh_three, connect_client
     with_client.replicate(topic, {"by": "first", "n": 0})
     cluster.await_equal_vectors()
     publishers = [Publisher(f"p{i}", rotated(cluster, i), topic, count, ack="replicated") for i in range(3)]
-    subscribers = [Subscriber(rotated(cluster, i), topic, 3 * count + 1) for i in range(6)]
-    for each in (*subscribers, *publishers):
+    subscribers = [Subscriber(rotated(cluster, i), topic, 3 * count + 2) for i in range(6)]
+    for each in subscribers:
+        each.start()
+        assert each.subscribed.wait(LIMIT)
+    for each in publishers:
         each.start()
     eventually("the publishers are busy", lambda: all(len(each.acked) >= count // 4 for each in publishers))
     victim = random.choice(cluster.nodes)
@@ -168,8 +171,10 @@ def test_a_killed_node_costs_no_subscriber_a_message(fresh_three, connect_client
     victim.start()
     for each in publishers:
         each.finish()
-    wanted = {("first", 0)} | {pair for each in publishers for pair in each.acked}
-    assert len(wanted) == 3 * count + 1
+    # No subscriber can finish before the kill, however fast the publishers are.
+    connect_client(victim).replicate(topic, {"by": "last", "n": 0})
+    wanted = {("first", 0), ("last", 0)} | {pair for each in publishers for pair in each.acked}
+    assert len(wanted) == 3 * count + 2
     for subscriber in subscribers:
         subscriber.finish()
         assert len(subscriber.seen) == len(set(subscriber.seen)), "a message arrived twice"

@@ -57,7 +57,7 @@ def feed(node, path, *flags):
 @pytest.fixture
 def database(tmp_path):
     path = tmp_path / "shop.db"
-    connection = sqlite3.connect(path, isolation_level=None)
+    connection = sqlite3.connect(path, isolation_level=None, timeout=LIMIT)
     connection.executescript(
         """
         PRAGMA journal_mode = WAL;

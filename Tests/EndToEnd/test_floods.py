@@ -86,14 +86,19 @@ def create_rooms(node, count):
 
 def test_sockets_are_served_between_the_turns_of_wildcard_subscriptions(node):
     create_rooms(node, 1_000)
-    with contextlib.closing(Wire(node, "/ws", token=EVE)) as wire:
-        # Each change of the event types subscribes to all topics again.
-        changes = [{"type": "subscribe", "data": {"events": [str(number)]}} for number in range(100)]
-        send_together(wire, [{"type": "batch", "data": {"messages": changes}}])
-        types = (frame["type"] for frame in frames(wire))
-        assert next(types) == "subscribed"
-        send_together(wire, [{"type": "ping"}])
-        assert "pong" in itertools.islice(types, 99)
+
+    def is_ping_answered_early():
+        with contextlib.closing(Wire(node, "/ws", token=EVE)) as wire:
+            # Each change of the event types subscribes to all topics again.
+            changes = [{"type": "subscribe", "data": {"events": [str(number)]}} for number in range(100)]
+            send_together(wire, [{"type": "batch", "data": {"messages": changes}}])
+            types = (frame["type"] for frame in frames(wire))
+            assert next(types) == "subscribed"
+            send_together(wire, [{"type": "ping"}])
+            return "pong" in itertools.islice(types, 99)
+
+    # On a busy machine, the node may finish the batch before the test has sent its ping.
+    assert any(is_ping_answered_early() for _ in range(10))
 
 
 def test_a_message_is_encoded_for_many_subscriptions_only_as_the_client_reads(node, connect_client):

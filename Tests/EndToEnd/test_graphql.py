@@ -16,8 +16,11 @@ from tokens import token
 
 
 def client(node, **init):
-    transport = WebsocketsTransport(f"{node.url}/graphql/ws", init_payload=init, connect_args={"ping_interval": None})
-    return Client(transport=transport, fetch_schema_from_transport=True)
+    transport = WebsocketsTransport(
+        f"{node.url}/graphql/ws", init_payload=init, connect_timeout=LIMIT, ack_timeout=LIMIT, close_timeout=LIMIT,
+        connect_args={"ping_interval": None, "open_timeout": LIMIT},
+    )  # fmt: skip
+    return Client(transport=transport, fetch_schema_from_transport=True, execute_timeout=LIMIT)
 
 
 def ask(text, **variables):

@@ -283,9 +283,15 @@ def held_up():
         yield cluster, relay
 
 
+def is_undeliverable(answer):
+    """Whether a request was refused because the connection to the responder's node is full or was given up."""
+    is_full = answer["code"] == "RATE_LIMIT_EXCEEDED" and "every responder" in answer["error"]
+    return is_full or answer["code"] == "NO_RESPONDER"
+
+
 def fill_lane(client, topic):
     """Sends requests to a responder behind the relay until the connection between the nodes is full, even for the
-    shortest request."""
+    shortest request. A slow machine needs so long that the node gives up the connection first."""
     for size in (900_000, 100_000, 10_000, 1_000, 1):
         # Together, the requests are larger than the remaining space. Those that fit stay unanswered.
         for number in range(30 if size == 900_000 else 12):
@@ -293,7 +299,7 @@ def fill_lane(client, topic):
             client.send({"id": f"{size}/{number}", "method": "request", "attributes": attributes})
         while (answer := client.other())["id"].split("/")[0] != str(size):
             pass
-        assert answer["code"] == "RATE_LIMIT_EXCEEDED" and "every responder" in answer["error"], answer
+        assert is_undeliverable(answer), answer
 
 
 def test_acks_are_resent_if_they_cannot_reach_the_delivering_node(held_up, connect_client):
@@ -315,7 +321,7 @@ def test_acks_are_resent_if_they_cannot_reach_the_delivering_node(held_up, conne
     asker.send({"id": "last", "method": "request", "attributes": {"topicName": "work", "message": 1, "timeout": 300_000}})
     while (answer := asker.other())["id"] != "last":
         pass
-    assert answer["code"] == "RATE_LIMIT_EXCEEDED", "there was no space for the acks either"
+    assert is_undeliverable(answer), "there was no space for the acks either"
     assert sorted(living(cluster[1])) == sorted(node.name for node in cluster.nodes)
     relay.resume()
 

@@ -1,6 +1,7 @@
 """Tests the Python client against real nodes, and as an installed package."""
 
 import asyncio
+import functools
 import os
 import subprocess
 import sys
@@ -434,24 +435,47 @@ def test_members_of_a_group_share_the_messages_and_acknowledge_them(node, topic)
     async def main():
         async with Roost(node.url) as first, Roost(node.url) as second:
             await first.create_topic(topic)
-            got, failures = [], []
+            got, failed, memberships = [], [], {}
 
-            async def work(event):
-                if event.data == 3 and not failures:
-                    failures.append(event.attempt)
+            async def work(member, event):
+                if event.data == 3 and not failed:
+                    failed.append(member)
                     raise ValueError("once")
                 got.append((event.data, event.attempt))
 
             for member in (first, second):
                 member.on("error", lambda _: None)
-                await member.consume(topic, "workers", work, ack_timeout=0.2)
+                handler = functools.partial(work, member)
+                memberships[member] = await member.consume(topic, "workers", handler, ack_timeout=LIMIT)
             for number in range(20):
                 await first.publish(topic, number)
-            await until(lambda: len(got) == 20)
+            await until(lambda: failed and len(got) == 19)
+            await failed[0].ping()  # its acks have arrived before the response
+            await memberships.pop(failed[0]).unsubscribe()
+            await until(lambda: len(got) >= 20)
             assert sorted(got) == [(number, 2 if number == 3 else 1) for number in range(20)]
+            (remaining,) = memberships
             with pytest.raises(RoostError) as error:
-                await first.subscribe(topic)
+                await remaining.subscribe(topic)
             assert code_of(error) == "ALREADY_SUBSCRIBED"
+
+    run(main)
+
+
+def test_a_failed_job_comes_again_after_the_ack_timeout(node, topic):
+    async def main():
+        async with Roost(node.url) as roost:
+            await roost.create_topic(topic)
+            errors = []
+            roost.on("error", errors.append)
+
+            def fail(event):
+                raise ValueError(event.attempt)
+
+            await roost.consume(topic, "workers", fail, ack_timeout=0.2)
+            await roost.publish(topic, 1)
+            await until(lambda: len(errors) >= 2)
+            assert [str(each) for each in errors[:2]] == ["1", "2"]
 
     run(main)
 

@@ -219,9 +219,11 @@ def test_queries_can_be_streamed_and_batched(node):
         assert first["rows"] == [[1]] and second["code"] == "QUERY_ERROR"
         rows = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 2500) SELECT i FROM n"
         client.send({"type": "query", "id": 3, "payload": {"sql": rows, "streaming": True}})
-        parts = [client.receive()["payload"] for _ in range(3)]
-        assert [len(part["rows"]) for part in parts] == [1000, 1000, 500]
-        assert [part["has_more"] for part in parts] == [True, True, False]
+        parts = [client.receive()["payload"]]
+        while parts[-1]["has_more"]:
+            parts.append(client.receive()["payload"])
+        assert [row for part in parts for row in part["rows"]] == [[number] for number in range(1, 2_501)]
+        assert max(len(part["rows"]) for part in parts) <= 1_000  # a slow query sends smaller parts
 
 
 def test_a_subscription_to_a_query_works_as_documented(node, connect_client, topic):

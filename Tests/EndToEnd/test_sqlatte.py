@@ -1,5 +1,6 @@
 """Tests SQLatte's protocol with a WebSocket library and the messages of SQLatte's own documentation."""
 
+import itertools
 import json
 import re
 import subprocess
@@ -81,6 +82,12 @@ class Client:
             while True:
                 self.socket.recv(LIMIT)
         return self.socket.close_code
+
+
+def types_of(messages):
+    """The types of the messages. Repeated progress counts once, because a slow machine reports more of it."""
+    runs = itertools.groupby(each["type"] for each in messages)
+    return [each for kind, run in runs for each in ([kind] if kind == "query_progress" else run)]
 
 
 def query(sql, **more):
@@ -226,7 +233,7 @@ def test_every_message_of_a_batch_gets_a_response(node):
     with Client(node) as client:
         texts = [json.dumps({"type": "ping"}), {"type": "ping"}, "nonsense", query("SELECT 1")]
         heard = client.ask({"type": "batch", "data": {"messages": texts}}, "query_result")
-        assert sorted(each["type"] for each in heard) == ["error", "pong", "pong", "query_progress", "query_result", "query_start"]
+        assert sorted(types_of(heard)) == ["error", "pong", "pong", "query_progress", "query_result", "query_start"]
 
 
 def test_subscriptions_to_event_types_include_all_topics_and_own_queries(three, topic):
@@ -245,7 +252,7 @@ def test_subscriptions_to_event_types_include_all_topics_and_own_queries(three, 
         ]  # fmt: skip
         other.ask(query("SELECT 1"), "query_result")
         heard = client.ask(query("SELECT 1 AS one"), "query_completed")
-        assert [each["type"] for each in heard] == ["query_start", "query_progress", "query_result", "query_completed"]
+        assert types_of(heard) == ["query_start", "query_progress", "query_result", "query_completed"]
         done = heard[-1]["data"]
         assert done.keys() == {"query_id", "success", "total_rows", "execution_time_ms"}
         assert (done["query_id"], done["success"], done["total_rows"]) == ("q_1", True, 1)
