@@ -46,11 +46,15 @@ def test_the_doctor_finds_no_problem_before_the_first_start(tmp_path):
 
 
 def test_the_doctor_finds_no_problem_in_a_healthy_cluster(three, tmp_path):
-    code, findings = doctor(tmp_path, settings=settings_of(three[0]))
-    assert code == 0, findings
+    def examine():
+        code, findings = doctor(tmp_path, settings=settings_of(three[0]))
+        print(findings)
+        checks = ("members", "versions", "clocks", "cluster key", "replication")
+        return code == 0 and all(findings[check][0][0] == "ok" for check in checks) and findings
+
+    # On a busy machine, the doctor rightly reports members that are suspected or slow at that moment.
+    findings = eventually("the doctor finds no problem", examine)
     assert findings["members"] == [("ok", "3 of 3 respond and accept messages", None)]
-    for check in ("versions", "clocks", "cluster key", "replication"):
-        assert findings[check][0][0] == "ok", findings
     port = findings[f"port {three[0].front.split(':')[1]}"][0]
     assert port[0] == "ok" and str(three[0].process.pid) in port[1]
 

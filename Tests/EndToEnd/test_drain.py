@@ -65,8 +65,11 @@ def test_a_drained_node_moves_its_clients_and_remains_a_replica(two, connect_cli
     assert roost(a, "cluster", "undrain") == "node-1 accepts clients\n"
     assert a.get("/readyz") == "ready\n"
     connect_client(a).subscribe(topic)
-    counts = [line.split() for line in roost(a, "topics", "subscribers", topic).splitlines()[1:]]
-    assert sorted(counts) == [["node-1", "1"], ["node-2", "0"]]
+
+    def counts():
+        return sorted(line.split() for line in roost(a, "topics", "subscribers", topic).splitlines()[1:])
+
+    eventually("the subscriber is counted", lambda: counts() == [["node-1", "1"], ["node-2", "0"]])
     for action in ("drain-node", "undrain-node"):
         eventually(f"{action} is recorded", lambda: recorded(b, action=action, object=a.name, outcome="done"))
 

@@ -68,12 +68,12 @@ def test_a_hundred_thousand_malformed_frames_do_not_disturb_others(node):
             came = yield upgrade(node)
             burst = b"".join(masked(0x81, harmless[each % len(harmless)].encode()) for each in range(100))
             for _ in range(count // 100):
-                missing, came = 100, (yield burst)
-                while missing:
+                data = came = yield burst
+                while data.count(b'"ok":false') < 100:
                     assert came, "the connection ended"
-                    missing -= came.count(b'"ok":false')
-                    answers.update({True: came.count(b'"ok":false')})
-                    came = (yield) if missing else b""
+                    came = yield
+                    data += came
+                answers[True] += data.count(b'"ok":false')
 
         return talk()
 
@@ -140,7 +140,7 @@ def test_a_ping_flood_from_clients_that_never_read_needs_little_memory(node):
             if idle:
                 time.sleep(0.05)
         assert sent > 50 * 100_000
-        assert node.metric("roost_connections") == 52, "the clients stay connected"
+        eventually("only these clients are connected", lambda: node.metric("roost_connections") == 52)
         for wire in stuck:
             reset(wire)
 
@@ -360,14 +360,14 @@ def test_clients_that_subscribe_and_disconnect_leave_nothing_behind(node):
 
         return talk()
 
-    before = node.metric("roost_subscriptions")
+    eventually("the clients of earlier tests are gone", lambda: node.metric("roost_subscriptions") == 0)
     with Bystanders(node):
         for _ in range(4):
             with Crowd(node) as crowd:
                 for number in range(250):
                     crowd.add(vanishes(number))
                 crowd.run()
-        eventually("their subscriptions are removed", lambda: node.metric("roost_subscriptions") == before + 1)
+        eventually("their subscriptions are removed", lambda: node.metric("roost_subscriptions") == 1)
         eventually("their connections are removed", lambda: node.metric("roost_connections") == 2)
 
 

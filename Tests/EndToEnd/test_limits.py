@@ -4,7 +4,7 @@ import http.client
 import json
 import re
 import time
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
 import pytest
@@ -17,13 +17,13 @@ from wire import masked
 
 
 def status(node, *lines, path="/live"):
-    """Requests an upgrade, closes the connection, and returns the response."""
-    with connection(node) as wire:
+    """Requests an upgrade, closes the connection, and returns the response. The status is 0 if there is none."""
+    answer = b""
+    with suppress(ConnectionError), connection(node) as wire:
         wire.sendall(upgrade(node, path, *lines))
-        answer = b""
-        while b"\r\n\r\n" not in answer:
-            answer += wire.recv(65_536)
-        return parsed(answer)
+        while b"\r\n\r\n" not in answer and (part := wire.recv(65_536)):
+            answer += part
+    return parsed(answer)
 
 
 def test_a_client_above_its_request_rate_is_throttled_and_notified():

@@ -176,6 +176,7 @@ def test_every_query_of_the_dashboard_returns_data(tmp_path):
                 query = query.replace("$instance", ".*").replace("$__rate_interval", "10s")
                 assert "$" not in query
                 eventually(query, lambda query=query: prometheus.ask(query))
+            eventually("all nodes are scraped", lambda: prometheus.ask("sum(roost_accepting) == 3"))
             nodes = prometheus.ask("roost_accepting == 1")
             assert {each["metric"]["instance"] for each in nodes} == {node.front for node in cluster}
             cluster[2].kill()

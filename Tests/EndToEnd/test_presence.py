@@ -119,8 +119,8 @@ def test_the_list_is_correct_after_ten_thousand_joins_and_leaves_and_a_killed_no
         eventually(f"{node.name} lists the members", lambda: members(asker) == expected)
     # The members according to the events that the observer received.
     account = set()
-    while not observer.others.empty():
-        frame = observer.others.get()
+    while account != expected or not observer.others.empty():
+        frame = observer.other()
         if frame.get("type") == "presence":
             who = frame["data"]["connection"]
             if frame["event"] == "join":
@@ -129,4 +129,3 @@ def test_the_list_is_correct_after_ten_thousand_joins_and_leaves_and_a_killed_no
             elif frame["event"] == "leave":
                 assert who in account, f"{who} left without being there"
                 account.discard(who)
-    assert account == expected

@@ -112,7 +112,7 @@ def test_reading_damaged_data_waits_for_the_repair(filled):
     with client_of(node) as client:
         client.subscribe(TOPIC, since="beginning")
         assert sorted(event["data"]["n"] for event in client.take(COUNT)) == list(range(COUNT))
-    assert is_repaired(node)
+    eventually("the repair is counted", lambda: is_repaired(node))
 
 
 @pytest.mark.parametrize(("damage", "index"), [("bit", 0), ("end", 1), ("all", 2)])

@@ -120,9 +120,13 @@ def test_scheduled_messages_are_published_once_although_the_executing_node_is_ki
     three.await_members(3)
     assert witness.call("DELETE", f"/api/v1/schedules/{made['id']}")[0] == 200
     eventually("no node has it", lambda: all(listed(node) == [] for node in three.nodes))
-    three.await_equal_vectors()
-    seen = [history(node, "beats") for node in three.nodes]
-    assert seen[0] == seen[1] == seen[2]
+
+    def equal_histories():
+        three.await_equal_vectors()
+        seen = [history(node, "beats") for node in three.nodes]
+        return seen[0] == seen[1] == seen[2] and seen
+
+    seen = eventually("the last execution has reached all nodes", equal_histories)
     for message in seen[0]:
         assert (message["event"], message["key"], message["user"], message["data"]) == ("beat", "k", "$schedule", {"beat": True})
     dues = [int(message["messageId"].rpartition("@")[2]) for message in seen[0]]

@@ -117,7 +117,7 @@ def test_a_trace_includes_the_subscribers_of_all_nodes(cluster, connect_client, 
     assert (told["user"], told["node"], told["protocol"], told["data"]) == ("ann", "node-1", "Live", {"n": 1})
     assert told["session"] == ann.session["data"]["sessionId"]
     outcomes = {}
-    while len(outcomes) < 4 or any(event["outcome"] == "sent" for event in outcomes.values()):
+    while len(outcomes) < 4 or any(outcomes[name]["outcome"] != "received" for name in ("bob", "dora")):
         event = traced.until(type="delivery", id=told["id"])
         outcomes[event["user"]] = event
     assert {name: (event["node"], event["outcome"]) for name, event in outcomes.items()} == {
@@ -209,7 +209,7 @@ def test_a_trace_explains_the_state_of_a_users_subscription(cluster, connect_cli
     client.subscribe(topic, filters={"EventType": "sale"})
     assert explain(node, topic, "una")["subscriber"]["outcome"] == "filtered"
     client.subscribe(topic)
-    assert explain(node, topic, "una")["subscriber"]["outcome"] == "sent"
+    eventually("it answers a ping in time", lambda: explain(node, topic, "una")["subscriber"]["outcome"] == "sent")
     connect_client(cluster[2], as_user("guest", "guest"))
     told = explain(node, topic, "guest")["subscriber"]
     assert (told["outcome"], told["node"]) == ("forbidden", "node-3") and "the role user or admin" in told["reason"]
