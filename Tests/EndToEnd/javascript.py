@@ -178,6 +178,11 @@ class Browser:
         self._ask("Page.navigate", url=url)
         self.until("document.readyState === 'complete'")
 
+    def reload(self):
+        self.run("window.isOldPage = true")
+        self._ask("Page.reload")
+        self.until("!window.isOldPage && document.readyState === 'complete'")
+
     def accept_any_certificate(self):
         self._ask("Security.setIgnoreCertificateErrors", ignore=True)
 
@@ -195,11 +200,21 @@ class Browser:
         return answer["result"].get("value")
 
     def until(self, source, within=LIMIT):
-        """Waits until a JavaScript expression is true in the page."""
+        """Waits until a JavaScript expression is true in the page. Until then it may throw, for example because an
+        element does not exist yet or the page is being replaced."""
+        failure = None
+
+        def is_true():
+            nonlocal failure
+            try:
+                return self.run(f"Boolean({source})")
+            except AssertionError as error:
+                failure = error
+
         try:
-            return eventually(source, lambda: self.run(f"Boolean({source})"), within)
+            return eventually(source, is_true, within)
         except AssertionError as error:
-            raise AssertionError(f"{error}; the page threw {self.trouble}; it shows: {self.text()}") from None
+            raise AssertionError(f"{error}; the page threw {self.trouble}; it shows: {self.text()}") from failure
 
     def text(self):
         return self.run("document.body.innerText")

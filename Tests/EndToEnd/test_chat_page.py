@@ -91,7 +91,7 @@ def test_messages_show_the_name_of_the_logged_in_user(login_node, browser):
     assert browser.run("document.querySelector('#messages .sender').textContent") == "ann"
     assert not browser.run("document.getElementById('name').checkVisibility()")
     assert browser.run("document.querySelector('#messages li').dataset.day") == "Today"
-    browser.run("location.reload()")
+    browser.reload()
     await_texts(browser, ["hello"])
     assert browser.trouble == []
 

@@ -12,6 +12,7 @@ import pytest
 from cluster import BINARY, Cluster, eventually
 from javascript import needs_chromium
 from live import Gone, Refused
+from test_audit import recorded
 from test_disk_trouble import library, troubled  # noqa: F401 (fixtures)
 from test_event_streams import balance, needs_haproxy  # noqa: F401 (fixture)
 from tokens import PASSWORD, auth_flags, token
@@ -43,7 +44,13 @@ class Console:
         self.browser.until(f"document.body?.innerText.includes({json.dumps(text)})")
 
     def go(self, place):
-        self.browser.run(f"location.hash = {json.dumps('#/' + place)}")
+        """Opens a section, and waits until the page has removed the previous one."""
+        self.browser.run(f"""new Promise((resolve) => {{
+            const before = location.hash;
+            location.hash = {json.dumps('#/' + place)};
+            addEventListener("hashchange", () => resolve(), {{ once: true }});
+            if (location.hash === before) resolve();
+        }})""")
 
     def topic(self, name, tab):
         self.go(f"topics/{urllib.parse.quote(name, safe='')}?tab={tab}")
@@ -52,8 +59,9 @@ class Console:
         """Clicks the last visible button or link with this text. The last one belongs to the dialog in front."""
         called = f"((each) => !each.disabled && each.textContent.includes({json.dumps(text)}))"
         wanted = f"{VISIBLE}('button, a, summary').findLast({called})"
-        self.browser.until(wanted)
-        self.browser.run(f"{wanted}.click()")
+        # Finds and clicks in one step, because the page may redraw between two. A busy button or form ignores clicks.
+        click = "(each) => !each.ariaBusy && !each.form?.ariaBusy && (each.click(), true)"
+        self.browser.until(f"({click})({wanted})")
 
     def write(self, name, value):
         """Fills in the field with this name, and sends the events that a user would cause."""
@@ -85,7 +93,7 @@ def test_the_overview_shows_every_node_and_the_traffic(three, connect_client, br
     console = Console(browser, three[0])
     console.see("Everything is in order.")
     eventually("every node shows its memory", lambda: [row[3][-3:] for row in console.cells()] == ["MiB"] * 3)
-    assert [row[1] for row in console.cells()] == ["alive"] * 3
+    eventually("every node is alive", lambda: [row[1] for row in console.cells()] == ["alive"] * 3)
     client = connect_client(three[1])
     client.create("console/rates")
     published = "Number(document.querySelectorAll('.chart strong')[0].textContent)"
@@ -106,7 +114,7 @@ def test_the_charts_show_data_from_before_the_page_was_opened(fresh_three, conne
         client.publish("console/before", {"n": 1})
         return all(len(node.get("/api/v1/figures")["data"]["samples"]) > 1 for node in fresh_three.nodes)
 
-    eventually("every node has samples", has_samples, limit=120)
+    eventually("every node has samples", has_samples)
     console = Console(browser, fresh_three[0])
     console.see("Everything is in order.")
     # The chart starts before the page was opened.
@@ -177,6 +185,7 @@ def test_recorded_actions_are_listed_and_searched(guarded, connect_client, brows
     user = connect_client(guarded, token(HOSTILE[:20], roles=["user"]))
     for name in ("console/audited", "console/other"):
         user.create(name)
+        eventually("the action is recorded", lambda: recorded(guarded, object=name))
     console = Console(browser, guarded, token("root", roles=["admin"]))
     console.go("audit")
     newest = ["console/other", "console/audited"]
@@ -300,7 +309,7 @@ def test_a_form_shows_the_error_of_its_request(console, browser):
     browser.until("document.querySelector('dialog[open] [role=alert]').textContent.includes('INVALID')")
     browser.key("Escape")
     browser.until("!document.querySelector('dialog[open]')")
-    assert browser.run("document.activeElement.textContent") == "Create a topic"
+    browser.until("document.activeElement.textContent === 'Create a topic'")
 
 
 def test_topics_are_found_by_any_part_of_their_names(console, node, connect_client):
@@ -375,7 +384,8 @@ def test_a_trace_shows_who_gets_a_message_and_who_does_not(guarded, connect_clie
     console = Console(browser, guarded, token("root", roles=["admin"]))
     console.topic("console/traced", "trace")
     console.see("Tracing. New messages appear here.")
-    assert sorted([row[0], row[3]] for row in console.cells()) == [["bob", "yes"], ["eve", "if it passes the filters"]]
+    subscribers = [["bob", "yes"], ["eve", "if it passes the filters"]]
+    eventually("both are listed", lambda: sorted([row[0], row[3]] for row in console.cells()) == subscribers)
     publisher.publish("console/traced", {"text": HOSTILE})
     eventually("the trace shows both subscribers", lambda: len(console.cells()) == 4)
     console.see("sale")
@@ -512,7 +522,7 @@ def test_schedules_are_created_changed_and_removed(console, node, browser):
     console.press("Save")
     console.see("every 2 seconds")
     console.see('{"n":12345678901234567890}')
-    assert browser.run("document.activeElement.ariaLabel") == "Edit Beat"
+    browser.until("document.activeElement.ariaLabel === 'Edit Beat'")
     console.press("Remove")
     console.press("Remove the schedule")
     console.see("There are no schedules.")
@@ -561,7 +571,7 @@ def test_users_and_roles_are_shown(login_node, browser):
     console = Console(browser, login_node, login_node.token)
     console.go("users")
     console.see("read, write, create, manage on #")
-    assert ["ann", "user", "–"] in console.cells()
+    eventually("the user is listed", lambda: ["ann", "user", "–"] in console.cells())
     console.see("roost user add")
     console.write("prefix", "bob")
     console.press("Find")
@@ -634,6 +644,7 @@ def test_a_second_login_keeps_the_current_page(guarded, connect_client, browser)
     console = Console(browser, guarded, token("root", roles=["admin"], lifetime=30))
     console.see("Your login ends")
     console.go("topics?search=stays")
+    console.await_rows(1, "console/stays")
     console.write("token", "nonsense")
     console.press("Log in")
     console.see("Login failed")
@@ -641,7 +652,7 @@ def test_a_second_login_keeps_the_current_page(guarded, connect_client, browser)
     console.press("Log in")
     console.see("other")
     console.await_rows(1, "console/stays")
-    assert not browser.run("document.getElementById('login').open")
+    browser.until("!document.getElementById('login').open")
 
 
 @pytest.mark.parametrize(("width", "height"), [(390, 844), (1_280, 800)])
