@@ -9,6 +9,8 @@ import { createMachine } from "../../Sources/Clients/JavaScript/roost/machine.js
 import { Cluster, Connection, passes } from "./model.mjs";
 
 const STEPS = 400;
+/** How many of its last inputs and effects a failed run prints. */
+const TRACE = Number(process.env.TRACE ?? 0);
 /** A run that does not come to rest within so many rounds sends something for ever. */
 const REST_LIMIT = 20_000;
 const TOPICS = ["a", "b", "x/1", "x/2"];
@@ -52,10 +54,10 @@ class Run {
   }
 
   step(input, ...values) {
-    if (input) this.trace.push(`${this.now} ${input} ${brief(values)}`);
+    if (input && TRACE) this.trace.push(`${this.now} ${input} ${brief(values)}`);
     this.machine.step(this.now, input, ...values);
     for (let effect; (effect = this.machine.effects.shift()); ) {
-      this.trace.push(`${this.now}   → ${effect[0]} ${brief(effect.slice(1))}`);
+      if (TRACE) this.trace.push(`${this.now}   → ${effect[0]} ${brief(effect.slice(1))}`);
       this[effect[0]]?.(...effect.slice(1));
     }
   }
@@ -301,7 +303,7 @@ for (let seed = first; seed < first + seeds; seed += 1) {
   try {
     run.run();
   } catch (error) {
-    if (process.env.TRACE) console.log(run.trace.slice(-Number(process.env.TRACE)).join("\n"));
+    if (TRACE) console.log(run.trace.slice(-TRACE).join("\n"));
     console.log(`seed ${seed}: ${error.stack}`);
     console.log(`Again with the trace: TRACE=200 node Tests/Clients/simulate.mjs 1 ${seed}`);
     process.exit(1);

@@ -18,6 +18,8 @@ from roost.follower import Follower, Options, is_wildcard, topic_matches  # noqa
 from roost.machine import Machine  # noqa: E402
 
 STEPS = 400
+# How many of its last inputs and effects a failed run prints.
+TRACE = int(os.environ.get("TRACE", 0))
 # A run that does not come to rest within so many rounds sends something for ever.
 REST_LIMIT = 20_000
 TOPICS = ["a", "b", "x/1", "x/2"]
@@ -61,12 +63,13 @@ class Run:
         self.counter = 0
 
     def step(self, handler=None, *values):
-        if handler:
+        if handler and TRACE:
             self.trace.append(f"{self.now:.3f} {handler.__name__} {str(values)[:260]}")
         self.machine.step(self.now, handler, *values)
         while self.machine.effects:
             effect = self.machine.effects.pop(0)
-            self.trace.append(f"{self.now:.3f}   → {str(effect)[:260]}")
+            if TRACE:
+                self.trace.append(f"{self.now:.3f}   → {str(effect)[:260]}")
             perform = getattr(self, type(effect).__name__.lower(), None)
             if perform:
                 perform(*effect)
@@ -312,7 +315,7 @@ def main(seeds=500, first=1):
         try:
             run.run()
         except Exception:
-            for line in run.trace[-int(os.environ.get("TRACE", 0)) or len(run.trace) :]:
+            for line in run.trace[-TRACE:]:
                 print(line)
             print(f"seed {seed}: {traceback.format_exc()}")
             print(f"Again with the trace: TRACE=200 python Tests/Clients/simulate.py 1 {seed}")

@@ -44,14 +44,16 @@ FOLDER = _fast_folder()
 
 def eventually(what, check, limit=AGREE_LIMIT):
     """Calls `check` until it returns a true value, and returns this value. Fails after `limit` seconds."""
-    deadline = time.monotonic() + limit
+    start = time.monotonic()
     while True:
         last = check()
         if last:
             return last
-        if time.monotonic() > deadline:
+        waited = time.monotonic() - start
+        if waited > limit:
             raise AssertionError(f"{what}: not within {limit} s")
-        time.sleep(0.05)
+        # Long waits check less often, which leaves the CPU to the processes that they wait for.
+        time.sleep(min(0.02 + waited / 20, 0.25))
 
 
 # The ports are below 32768, so the system does not use them for outgoing connections. Each port is used only once.
@@ -183,7 +185,7 @@ class Node:
     def metric(self, name, **labels):
         """The sum of a metric over all samples with these labels; 0 if there are none."""
         wanted = [f'{label}="{value}"' for label, value in labels.items()]
-        lines = [line for line in self.get("/metrics").splitlines() if line.split("{")[0].split(" ")[0] == name]
+        lines = [line for line in self.get("/metrics").splitlines() if line.startswith((name + "{", name + " "))]
         lines = [line for line in lines if all(each in line for each in wanted)]
         return sum(float(line.rsplit(" ", 1)[1]) for line in lines)
 

@@ -21,9 +21,10 @@ def pytest_configure(config):
 # The slowest test files, slowest first. They start before all others, so that no worker is still busy with one at the
 # end.
 LONGEST = [
-    "test_chaos", "test_console", "test_disk_trouble", "test_hostile", "test_hostile_minute", "test_event_streams",
-    "test_chat_page", "test_balancers", "test_client_machine", "test_slow_consumers", "test_failover",
-    "test_rolling_restart", "test_containers", "test_package", "test_guides", "test_drain", "test_repair",
+    "test_chaos", "test_containers", "test_console", "test_balancers", "test_disk_trouble", "test_slow_consumers",
+    "test_hostile", "test_client_library", "test_hostile_minute", "test_drain", "test_client_machine",
+    "test_rolling_restart", "test_conformance", "test_package", "test_repair", "test_chat_page",
+    "test_client_scenarios", "test_membership", "test_sql_limits", "test_python_client", "test_schedules",
 ]  # fmt: skip
 
 

@@ -31,9 +31,19 @@ def connection(node):
     return socket.create_connection(address(node), LIMIT)
 
 
-def raw(node, path="/live", *lines):
+def narrow_connection(node):
+    """A connection with Ethernet's segment size. The node's send buffer grows with this size, so it is full after far
+    less output than with the 64 KiB of loopback."""
+    wire = socket.socket()
+    wire.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1_460)
+    wire.settimeout(LIMIT)
+    wire.connect(address(node))
+    return wire
+
+
+def raw(node, path="/live", *lines, dial=connection):
     """Opens a WebSocket and returns its raw socket, for frames that no library would send."""
-    wire = connection(node)
+    wire = dial(node)
     wire.sendall(upgrade(node, path, *lines))
     stream = wire.makefile("rb")
     assert b" 101 " in stream.readline()

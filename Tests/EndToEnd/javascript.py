@@ -1,6 +1,7 @@
 """Runs JavaScript in tests: with Node.js, and in a headless Chromium over the DevTools protocol."""
 
 import base64
+import collections
 import functools
 import http.server
 import itertools
@@ -38,6 +39,7 @@ class Program:
 
     def __init__(self, name, *arguments, text=None):
         self.said = []
+        self._values = collections.defaultdict(list)
         self._lines = queue.Queue()
         self.process = subprocess.Popen(
             ["node", str(FIXTURES / name), *map(str, arguments)],
@@ -53,17 +55,22 @@ class Program:
             self._lines.put(line)
         self._lines.put(None)
 
+    def _record(self, line):
+        what, value = json.loads(line) if line.startswith("[") else ("words", line)
+        self.said.append([what, value])
+        self._values[what].append(value)
+
     def until(self, what, count=1, within=LIMIT):
         """Reads until the program has printed `count` events with the name `what`. Returns the values of all of
         them."""
         deadline = time.monotonic() + within
-        while len(self.of(what)) < count:
+        while len(self._values[what]) < count:
             try:
                 line = self._lines.get(timeout=max(0.01, deadline - time.monotonic()))
             except queue.Empty:
                 raise AssertionError(f"no {what} ({count}) within {within} s; output: {self.said[-20:]}") from None
             assert line is not None, f"the program ended before {what} ({count}); output: {self.said[-20:]}"
-            self.said.append(json.loads(line) if line.startswith("[") else ["words", line])
+            self._record(line)
         return self.of(what)
 
     def tell(self, line):
@@ -74,11 +81,11 @@ class Program:
         """Reads the available output without waiting. Returns False, so that it can be combined with `or`."""
         while not self._lines.empty():
             if (line := self._lines.get()) is not None:
-                self.said.append(json.loads(line) if line.startswith("[") else ["words", line])
+                self._record(line)
         return False
 
     def of(self, what):
-        return [value for kind, value in self.said if kind == what]
+        return list(self._values[what])
 
     def end(self):
         self.process.kill()

@@ -132,8 +132,8 @@ class Proxy:
         finally:
             client.close()
 
-    def log_in(self, user, password=PASSWORD, source="127.0.0.1"):
-        return self.ask("POST", "/api/v1/auth/login", {"username": user, "password": password}, source=source)
+    def log_in(self, user, password=PASSWORD, source="127.0.0.1", query=""):
+        return self.ask("POST", f"/api/v1/auth/login{query}", {"username": user, "password": password}, source=source)
 
     def connect_client(self, token):
         # With TLS 1.3, the session tickets arrive after the handshake. One thread reads them while another writes the
@@ -320,12 +320,13 @@ def test_the_console_reaches_every_node_through_the_proxy(proxy, nodes, connect_
 
 def test_wrong_passwords_slow_down_only_the_client_that_sends_them(proxy):
     source = f"127.0.1.{random.randint(2, 250)}"
+    one_node = "?node=node-1"  # each node counts failures by itself
     for _ in range(40):
-        if proxy.log_in("ann", "wrong", source)[0] == 429:
+        if proxy.log_in("ann", "wrong", source, one_node)[0] == 429:
             break
     else:
         pytest.fail("no login was answered with 429")
-    assert {proxy.log_in("ann", source="127.0.2.1")[0] for _ in range(4)} == {200}
+    assert proxy.log_in("ann", PASSWORD, "127.0.2.1", one_node)[0] == 200
 
 
 def test_requests_succeed_while_nodes_are_drained_killed_and_restarted(proxy, nodes):

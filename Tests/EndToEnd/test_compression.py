@@ -19,10 +19,11 @@ WORDS = ["meet", "noon", "été", "漢字", '"quoted"', "deploy", "failed", "aga
 
 def words(rng, size):
     """A text of words, of about this size in bytes."""
-    text = ""
-    while len(text.encode()) < size:
-        text += rng.choice(WORDS) + " "
-    return text
+    chosen = []
+    while size > 0:
+        chosen.append(rng.choice(WORDS) + " ")
+        size -= len(chosen[-1].encode())
+    return "".join(chosen)
 
 
 def raw(node, extensions):

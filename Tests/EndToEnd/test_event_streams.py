@@ -159,7 +159,7 @@ def test_a_slow_stream_receives_the_remaining_messages_from_the_log(node, connec
         slow.connect((host, int(port)))
         slow.sendall(f"GET /events?topics={urllib.parse.quote(topic)} HTTP/1.1\r\nHost: x\r\n\r\n".encode())
         slow.settimeout(LIMIT)
-        held = b""
+        held = bytearray()
         while b"\nid: " not in held:
             held += slow.recv(1_024)
         text = "x" * 2_000
@@ -167,7 +167,7 @@ def test_a_slow_stream_receives_the_remaining_messages_from_the_log(node, connec
             writer.send({"method": "publish", "attributes": {"topicName": topic, "message": [number, text]}})
         writer.publish(topic, ["last", ""])
         eventually("the node treats the client as slow", lambda: node.metric("roost_slow_consumers_total") > before)
-        while b'"data":["last",' not in held:
+        while not (held.endswith(b"\n") and b'"data":["last",' in held[-2_000:]):
             part = slow.recv(65_536)
             assert part, "the stream ended"
             held += part

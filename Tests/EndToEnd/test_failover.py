@@ -105,10 +105,15 @@ class Subscriber(threading.Thread):
                     client, turn = None, turn + 1
                     self.moves += 1
                     time.sleep(0.05)
-            client.close()
+            if client:
+                client.close()
         except BaseException as error:
             self.trouble = error
             self.subscribed.set()
+
+    def abandon(self):
+        """Ends the thread at its next message or lost connection."""
+        self.expected = 0
 
     def finish(self):
         self.join(WHOLE_LIMIT)

@@ -14,7 +14,7 @@ import pytest
 from bystanders import MEBIBYTE, Bystanders, memory
 from cluster import Cluster, eventually
 from crowd import (
-    Crowd, close_code, closed, parsed, raise_own_limit, raw, refused, reset, response, upgrade,
+    Crowd, close_code, closed, narrow_connection, parsed, raise_own_limit, raw, refused, reset, response, upgrade,
 )  # fmt: skip
 from live import LIMIT, Live, live
 from tokens import auth_flags, token
@@ -123,7 +123,7 @@ def test_a_ping_flood_from_clients_that_never_read_needs_little_memory(node):
     burst = masked(0x89, b"") * 2_000
     with Bystanders(node, growth=32 * MEBIBYTE):
         # For each client, the part of the burst that is not sent yet.
-        stuck = {raw(node)[0]: burst for _ in range(50)}
+        stuck = {raw(node, dial=narrow_connection)[0]: burst for _ in range(50)}
         sent, idle = 0, 0
         for wire in stuck:
             wire.setblocking(False)

@@ -55,13 +55,19 @@ def measured():
         yield cluster, before, after
 
 
+def used(inputs):
+    """The time series that the rules mention. Loading the others would take most of promtool's time."""
+    words = set(re.findall(r"\w+", (FOLDER / "alerts.yml").read_text()))
+    return [(name, values) for name, values in inputs.items() if name.partition("{")[0] in words]
+
+
 def firing(tmp_path, scenarios):
     """Checks which alerts fire after half an hour. A scenario consists of time series and the expected alerts."""
     names = 'count by (alertname) (ALERTS{alertstate="firing"})'
     tests = [
         {
             "interval": "15s",
-            "input_series": [{"series": name, "values": values} for name, values in inputs.items()],
+            "input_series": [{"series": name, "values": values} for name, values in used(inputs)],
             "promql_expr_test": [{
                 "expr": names,
                 "eval_time": f"{MINUTES}m",

@@ -31,7 +31,7 @@ class NewLoom:
     def __init__(self, node, endpoint="chat", query="", **options):
         self._stack = ExitStack()
         self.socket = self._stack.enter_context(
-            connect(f"{node.url}/ws/{endpoint}/{query}", max_size=None, **options)
+            connect(f"{node.url}/ws/{endpoint}/{query}", max_size=None, max_queue=None, **options)
         )
 
     def send(self, frame):

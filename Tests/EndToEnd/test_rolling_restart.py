@@ -61,6 +61,7 @@ class Load:
         for subscriber in self.subscribers:
             eventually("every message arrives", lambda s=subscriber: s.trouble or set(s.seen) >= wanted)
             assert not subscriber.trouble, subscriber.trouble
+            subscriber.abandon()
             seen = list(subscriber.seen)
             assert len(seen) == len(set(seen)), "a message arrived twice"
             assert set(seen) == wanted, "a message arrived that nobody published"

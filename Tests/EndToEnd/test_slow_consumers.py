@@ -1,5 +1,6 @@
 """Tests slow subscribers: they catch up from the log, are notified of gaps, and do not slow down others."""
 
+import functools
 import json
 import random
 import resource
@@ -45,6 +46,7 @@ def wire(node):
 TEXT = "".join(random.Random(5).choices('ab c"\\\n\u00e9\u2713\U0001f426', k=20_000))
 
 
+@functools.cache
 def mixed(number):
     """The JSON message with this number. Length, spaces and escapes depend on the number."""
     start, size = number * 7_919 % 16_000, (0, 10, 200, 3_000)[number * 31 % 4]

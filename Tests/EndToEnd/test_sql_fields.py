@@ -6,7 +6,7 @@ import json
 import pytest
 
 from cluster import Cluster
-from live import LIMIT
+from live import LIMIT, live
 from test_sql import ask, conversation, lenses, publish
 
 # The example message of Lenses' document.
@@ -32,7 +32,9 @@ def node():
         assert node.call("POST", "/api/v1/topics/ships/messages", body)[0] == 201
         # Only the oldest message has this field, and more than 1,000 messages follow it.
         publish(node, "long", [{"n": 0, "old": "yes", "Former": 1}])
-        publish(node, "long", [{"n": n} for n in range(1, 1_101)])
+        with live(node) as client:
+            for number in range(1, 1_101):
+                client.publish("long", {"n": number})
         yield node
 
 
@@ -173,7 +175,7 @@ def test_numbers_are_compared_as_numbers_and_text_as_text(node):
 
 def test_a_live_query_can_start_before_the_first_message(node):
     publish(node, "later", [])
-    connection, text = lenses(node, {"sql": "SELECT n, Kind FROM later", "live": True})
+    connection, text = lenses(node, {"sql": "SELECT n, Kind FROM later", "live": True, "stats": 100})
     with connection:
         connection.send(text)
         assert json.loads(connection.recv(timeout=LIMIT))["type"] == "METADATA"
