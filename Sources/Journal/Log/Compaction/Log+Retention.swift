@@ -15,32 +15,36 @@ extension Log {
     /// Drops the messages that exceed a topic's retention limits, oldest first. Disk topics order messages by (time,
     /// origin), and memory topics by arrival.
     mutating func enforceRetention(on key: TopicGeneration, at now: WallTime) {
-        guard let definition = registry.topic(key.name), definition.generation == key.generation,
-            definition.kind == .stream, topics[key] != nil
-        else { return }
+        guard let definition = registry.topic(key.name), definition.generation == key.generation else { return }
+        enforceRetention(of: definition, at: now)
+    }
+
+    private mutating func enforceRetention(of definition: TopicDefinition, at now: WallTime) {
         let retention = definition.settings.retention
-        guard retention != .unlimited else { return }
+        guard retention != .unlimited, definition.kind == .stream,
+            let index = topics.index(forKey: TopicGeneration(name: definition.name, generation: definition.generation))
+        else { return }
         var dropped: [Entry] = []
         let oldest = retention.seconds.map { (now - .seconds(Int64(clamping: $0))).milliseconds } ?? .min
-        if definition.durability == .memory, topics[key]!.ring != nil {
-            return shortenRing(of: key, to: retention, oldest: oldest)
+        if definition.durability == .memory, topics[valueAt: index].ring != nil {
+            return shortenRing(at: index, to: retention, oldest: oldest)
         }
-        topics[key]!.dropOldest(into: &dropped) { topic, entry in
+        topics[valueAt: index].dropOldest(into: &dropped) { topic, entry in
             UInt64(topic.count) > retention.messages ?? .max || topic.bytes > retention.bytes ?? .max
                 || entry.time.wall.milliseconds < oldest
         }
         for entry in dropped { markDead(entry) }
     }
 
-    private mutating func shortenRing(of key: TopicGeneration, to retention: Retention, oldest: Int64) {
+    private mutating func shortenRing(at index: Int, to retention: Retention, oldest: Int64) {
         func isExcessive(_ topic: MessageIndex) -> Bool {
             guard let ring = topic.ring, ring.count > 0 else { return false }
             return UInt64(topic.count) > retention.messages ?? .max || topic.bytes > retention.bytes ?? .max
                 || ring[0].record.time.wall.milliseconds < oldest
         }
         var dropped: [Entry] = []
-        while isExcessive(topics[key]!), topics[key]!.count > 0 {
-            ringUsage.subtract(topics[key]!.dropFirstArrived(into: &dropped))
+        while isExcessive(topics[valueAt: index]), topics[valueAt: index].count > 0 {
+            ringUsage.subtract(topics[valueAt: index].dropFirstArrived(into: &dropped))
         }
         for entry in dropped { markDead(entry) }
     }
@@ -49,8 +53,7 @@ extension Log {
     mutating func applyLimits(at now: WallTime) -> CompactionSummary {
         var done = CompactionSummary()
         for entry in registry.entries.values {
-            guard let topic = entry.live, topic.settings.retention != .unlimited else { continue }
-            enforceRetention(on: TopicGeneration(name: topic.name, generation: topic.generation), at: now)
+            if let definition = entry.live { enforceRetention(of: definition, at: now) }
         }
         for key in topics.compactMap({ $0.value.needsMaintenance ? $0.key : nil }) {
             let expired = topics[key]!.expire(at: now)

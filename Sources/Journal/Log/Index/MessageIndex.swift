@@ -307,6 +307,7 @@ struct MessageIndex: Sendable {
     }
 
     private func oldestPartition() -> Int? {
+        if partitions.count == 1 { return count > 0 ? 0 : nil }
         var oldest: Int?
         for (number, partition) in partitions.enumerated() where !partition.isEmpty {
             guard let current = oldest else {
