@@ -11,7 +11,7 @@ from bystanders import MEBIBYTE, memory
 from certificates import needs_openssl
 from cluster import LIMIT, Cluster, eventually
 from live import Refused, connect
-from mqtt import Client, Packets, seconds
+from mqtt import Packets
 from pusher_clients import SUCCEEDED
 from test_tls import Secure
 from tokens import auth_flags, token
@@ -263,24 +263,6 @@ def test_a_client_can_visit_hundreds_of_pusher_apps(tmp_path):
         for number in range(300):
             with connect(f"{cluster[0].url}/app/key-{number}?protocol=7") as client:
                 assert "connection_established" in client.recv(LIMIT)
-
-
-@pytest.mark.parametrize("restarts", [False, True])
-def test_expired_retained_messages_are_deleted(node, connect_client, restarts):
-    lifetimes = {"forever": b"", "long": seconds(0x02, 3_600), "short": seconds(0x02, 1), "later": seconds(0x02, 3)}
-    with contextlib.closing(Client(node, user="ann", password=ANN)) as client:
-        for topic, lifetime in lifetimes.items():
-            client.publish(topic, bytes(300_000), retain=True, properties=lifetime)
-    if restarts:
-        node.kill()
-        node.start()
-    admin = connect_client(node, ROOT)
-
-    def has_row(topic):
-        with contextlib.suppress(Refused):
-            return admin.ask("get-row", topicName="$retained", key=topic)
-
-    eventually("the expired rows are deleted", lambda: list(filter(has_row, lifetimes)) == ["forever", "long"])
 
 
 def test_a_congested_pusher_client_keeps_a_subscription_that_it_has_renewed(node, connect_client):

@@ -60,9 +60,6 @@ extension Shard {
         case .consumerRecords:
             directory?.page(result, topics, &turn)
             finishDirectoryInput(&turn)
-        case .retainedSweep:
-            retainedSweep?.pageRead(result, &turn)
-            deliver(ledger.drainMailbox(), &turn)
         case .groupRecords: groups.recordsPage(result, &topics, &turn)
         case .history(let connection, let reference, let name, let rowsOnly):
             guard let sessionIndex = sessions.index(of: connection) else { return }

@@ -7,7 +7,6 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         groups.loadProgress(&topics, &turn)
         directory?.load(topics, &turn)
-        if topics.index(of: .retained) != nil { retainedSweep?.plan(at: now.wall, &turn) }
     }
 
     /// Prepares a clean stop: groups with acknowledgements get no more messages, and their progress is written now.

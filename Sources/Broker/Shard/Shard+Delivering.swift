@@ -43,7 +43,6 @@ extension Shard {
         if message.row?.readers != nil { restrict(topic, &turn) }
         if message.row != nil, message.topic == .retained, !item.isSilent {
             retainedChanged(message, at: item.sequence)
-            retainedSweep?.rowWritten(item, &turn)
         }
         if let session = message.excludedSession { unlist(session, from: topic, &turn) }
         if lost > head {

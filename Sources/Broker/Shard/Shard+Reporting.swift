@@ -43,7 +43,7 @@ extension Shard {
             }
         case .trace(let number): traceReported(number, result, &turn)
         case .resolve, .follow, .history, .row, .retained, .removal, .describe, .presence, .group, .groupRecords,
-            .consumer, .consumerRecords, .retainedSweep, .numbered, .bookmark, nil:
+            .consumer, .consumerRecords, .numbered, .bookmark, nil:
             break
         }
     }

@@ -42,8 +42,6 @@ package final class Shard {
     var sharing = ConsumerGroups()
     /// The node's consumer directory; nil except on the first event loop.
     var directory: ConsumerDirectory?
-    /// Deletes expired retained messages; nil except on the first event loop.
-    var retainedSweep: RetainedSweep?
     private(set) var peers = Peers()
     /// The traces that operators have started.
     var tracing = Tracing()
@@ -77,7 +75,6 @@ package final class Shard {
         case groupRecords
         case consumer(ConsumerID)
         case consumerRecords
-        case retainedSweep
     }
 
     /// A kind of timer. Timers that belong to a connection are cancelled when the connection closes.
@@ -110,7 +107,6 @@ package final class Shard {
         indirect case consumerGroup(ConsumerKey)
         indirect case directory(DirectoryDeadline)
         case topicWork
-        case retainedSweep
         /// Trace orders must be renewed, and missing messages reported.
         case traces
         /// A trace order expires because it was not renewed.
@@ -144,7 +140,6 @@ package final class Shard {
         memberships = GroupMemberships(settings: settings, location: location)
         directory =
             location.loop == ConsumerDirectory.loop ? ConsumerDirectory(settings: settings, ledger: ledger) : nil
-        retainedSweep = location.loop == RetainedSweep.loop ? RetainedSweep(settings: settings, ledger: ledger) : nil
         topicWork = TopicWork(topicsPerTurn: settings.topicsPerTurn)
         agenda = Agenda(after: Self.firstNumber(at: location))
         acknowledgements = PendingAcknowledgements(
@@ -292,7 +287,6 @@ package final class Shard {
             case .expiry(let time): expire(at: time, &turn)
             case .cutOff(let node): endCutOffRequests(at: node, &turn)
             case .topicWork: workOnTopics(&turn)
-            case .retainedSweep: retainedSweep?.readNext(topics, &turn)
             case .groups: groupsAreDue(&turn)
             case .consumer(let id, let deadline): consumerIsDue(id, deadline, &turn)
             case .consumerGroup(let key): placeDispatcher(of: key, &turn)

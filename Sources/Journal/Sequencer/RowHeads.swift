@@ -45,7 +45,6 @@ struct RowHeads: Sendable {
             return .failure(.rowForbidden(event))
         }
         if isEnd, known?.isDeleted ?? true { return .failure(.rowUnknown) }
-        if let expired = wish.expiredVersion, expired != known?.rank { return .failure(.rowUnknown) }
         guard known != nil || hasRoom(for: draft) else { return .failure(.rowLimit(limit)) }
         let readers: RowReaders?
         switch wish.readers {
@@ -55,8 +54,7 @@ struct RowHeads: Sendable {
         case .kept: readers = event == .create ? nil : known?.readers
         }
         let former = known.map { $0.former.adding($0.readers) } ?? .nobody
-        let revision = wish.expiredVersion?.revision ?? (known?.rank.revision ?? 0) + 1
-        let version = RowVersion(revision: revision, readers: readers, former: former)
+        let version = RowVersion(revision: (known?.rank.revision ?? 0) + 1, readers: readers, former: former)
         let isAsRead = isEnd && wish.former?.rank == known?.rank
         return .success(Change(version: version, event: event, formerPayload: isAsRead ? wish.former?.payload : nil))
     }

@@ -97,9 +97,6 @@ package struct RowDraft: Sendable {
     package let writer: Principal?
     /// For a deletion: the row's current value. Subscribers receive it with the deletion.
     package var former: FormerRow?
-    /// For a deletion: the version that has expired. The deletion fails if the row has changed since. It gets the same
-    /// revision as that version, so that it loses against an update that another node writes at the same time.
-    package var expiredVersion: RowRank?
 
     package init(readers: Readers, rights: PermissionMask.Rights, writer: Principal?, former: FormerRow? = nil) {
         self.readers = readers

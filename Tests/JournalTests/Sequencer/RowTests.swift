@@ -200,18 +200,4 @@ struct RowTests {
         }
         #expect(counts == [105, 110, 115, 120, 125, 125])
     }
-
-    @Test("never lets the deletion of an expired version replace an update", arguments: [false, true])
-    func expiry(updateArrivesFirst: Bool) throws {
-        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
-        _ = try sequencer.publish(draft("a", "1"), at: wall, into: &batch).get()
-        var deletion = draft("a", "null")
-        deletion.row?.expiredVersion = RowHead(batch[0].record)?.rank
-        let update = record("a", revision: 2, position: 1, after: 1)
-        if updateArrivesFirst { _ = sequencer.admit(update, at: wall, into: &batch) }
-        _ = sequencer.publish(deletion, at: wall + .seconds(1), into: &batch)
-        _ = sequencer.admit(update, at: wall, into: &batch)
-        let deletes = batch.filter { !$0.isSilent }.map { $0.record.message?.isRowEnd }
-        #expect(deletes == (updateArrivesFirst ? [false, false] : [false, true, false]))
-    }
 }
