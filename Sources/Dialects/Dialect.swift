@@ -37,6 +37,10 @@ package protocol Dialect: AnyObject {
     /// The size limit of a client's message in bytes. `nil` means the node's limit.
     var messageLimit: Int? { get }
 
+    /// Whether the dialect keeps its own list of subscriptions, which the client can renew. Such a dialect learns of a
+    /// gap or an ended subscription at once, even if earlier events still wait for a congested client. Default false.
+    var tracksSubscriptions: Bool { get }
+
     /// The default rate limit in requests per second, used if the operator configured none. The node throttles reads
     /// from a client that exceeds it. `nil` means no limit.
     var requestsPerSecond: Int? { get }
@@ -77,6 +81,8 @@ extension Dialect {
     package var name: String { Self.name }
 
     package var messageLimit: Int? { nil }
+
+    package var tracksSubscriptions: Bool { false }
 
     package var explainsRefusals: Bool { false }
 

@@ -37,6 +37,8 @@ package final class PusherConversation: Dialect {
 
     package var encoding: EventEncoding { app?.encoding ?? .none }
 
+    package var tracksSubscriptions: Bool { true }
+
     package var authenticationGate: AuthenticationGate? { nil }
 
     package var messageLimit: Int? { (app?.settings.limits.eventBytes ?? 0) + Self.envelopeLimit }

@@ -44,6 +44,8 @@ package final class CentrifugoConversation: Dialect {
     package var encoding: EventEncoding { outbox.format.encoding }
 
     /// Allows Centrifugo's full frame size, because centrifuge-js puts all subscriptions into its first frame.
+    package var tracksSubscriptions: Bool { true }
+
     package var authenticationGate: AuthenticationGate? { AuthenticationGate(key: "", allowed: [], byteLimit: 65_536) }
 
     /// The session stays unauthenticated until `connect`. Until then, the limits for unauthenticated clients apply.

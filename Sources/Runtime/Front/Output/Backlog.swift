@@ -55,7 +55,7 @@ extension ClientConnection {
     func admit(_ notice: Notice, for session: ConnectionID) -> Bool {
         guard stage == .open else { return false }
         guard isCongested, let connection else { return true }
-        let mayResubscribe = session == connection && self is DuplexConnection
+        let mayResubscribe = session == connection && dialect.tracksSubscriptions
         switch notice {
         case .gap where mayResubscribe, .subscriptionEnded where mayResubscribe:
             // The dialect must learn of this now. Later, it would apply the notice to the client's next subscription.
