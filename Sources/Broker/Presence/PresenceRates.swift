@@ -5,7 +5,7 @@ import Model
 /// A change is leaving a topic, replacing a state, or switching to another user. Joining and closing do not count, so
 /// that many connections of one user can reconnect together. A client at a limit can still leave, but cannot join.
 struct PresenceRates {
-    /// The maximum number of changes per second that a client makes in one topic. It is enough for updates at 60 Hz.
+    /// The maximum number of changes per second that a client makes in one topic.
     private static let topicLimit = 100
     /// The maximum number of changes per second that a client makes in all topics together.
     private static let totalLimit = 2_000

@@ -6,7 +6,9 @@ extension Shard {
         guard task.presence == .member || task.channel.occupancy.contains(.counted), let name = task.filter.exact
         else { return nil }
         let participant = sessions[sessionIndex].participant
-        guard presence.rates.allows(participant, in: name, at: now) else { return .rateLimited }
+        let old = sessions[sessionIndex].subscriptions[task.filter]
+        let isUnchanged = old?.presence == task.presence && old?.occupancy == task.channel.occupancy
+        guard isUnchanged || presence.rates.allows(participant, in: name, at: now) else { return .rateLimited }
         // Other subscriptions may have taken the remaining room while this one was being set up.
         return presence.refusal(
             of: task.filter, task.presence, task.connection, announced: announcedCount(for: participant.user))
