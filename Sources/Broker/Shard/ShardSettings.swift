@@ -45,8 +45,8 @@ package struct ShardSettings: Sendable {
     package var waitingQueryBytesPerConnection = 1 << 20
     /// The maximum number of topics in a reply to a list request; default 10,000.
     package var listedTopics = 10_000
-    /// The maximum number of topics in the cluster; default 1,000,000. Admins, and users who own less than 5% of this
-    /// limit, may exceed it by 25%. It does not apply if an admin creates a topic explicitly.
+    /// The maximum number of topics in the cluster; default 1,000,000. It is 25% higher for admins, and if the owner of
+    /// the new topic has less than 5% of the limit. It does not apply if an admin creates a topic explicitly.
     package var topics = 1_000_000
     /// How many topic names a connection's list requests check before yielding to other connections; default 10,000.
     package var namesPerTurn = 10_000
