@@ -1,3 +1,4 @@
+import DequeModule
 import Journal
 import Model
 
@@ -8,7 +9,7 @@ struct LogLoop: ~Copyable {
     let clocks: @Sendable () -> Now
     let notify: @Sendable (LogThread.Notice) -> Void
     /// Sequenced records that are not written yet.
-    private var pending: [Sequenced] = []
+    private var pending = Deque<Sequenced>()
     private var reads: ReadQueue
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
     var scrubAt: MonotonicTime
@@ -156,7 +157,7 @@ struct LogLoop: ~Copyable {
     private mutating func execute(_ command: LogCommand, _ written: (Int) -> Void) {
         switch command {
         case .append(let batch):
-            if pending.isEmpty { pending = batch } else { pending += batch }
+            pending.append(contentsOf: batch)
             if isStalled, batch.contains(where: \.record.makesRoom) { retryAt = .zero }
         case .skip(let run): log.skip(run)
         case .read(let read, let reply): reads.add(.topic(read, reply))
@@ -203,34 +204,29 @@ struct LogLoop: ~Copyable {
     /// Writes the pending records in order, in batches of bounded size.
     private mutating func write(_ written: (Int) -> Void) {
         guard !isStalled || isClosing || clocks().monotonic >= retryAt else { return }
-        var start = 0
-        while start < pending.count {
-            var (end, cost) = (start, 0)
+        while !pending.isEmpty {
+            var (end, cost) = (0, 0)
             while end < pending.count, cost < Self.batchLimit {
                 cost += Self.cost(of: pending[end].record)
                 end += 1
             }
-            // Usually one batch has all pending records, so they need no copy.
-            let batch = end - start == pending.count ? pending : Array(pending[start..<end])
+            let batch = end == pending.count ? Array(pending) : Array(pending[..<end])
             do {
-                if !hasFailed { try append(batch, at: start) }
+                if !hasFailed { try append(batch) }
             } catch {
-                pending.removeFirst(start)
                 if let failure = log.failure { fail(failure) } else { stall(error) }
                 return
             }
             scheduleSync(of: batch)
-            start = end
+            pending.removeFirst(end)
             written(cost)
         }
         pending = []
     }
 
     /// Appends a batch. If the disk is full, uses the disk reserve, but only if a pending record will free space.
-    ///
-    /// - Parameter start: the index of the batch's first record in `pending`.
-    private mutating func append(_ batch: [Sequenced], at start: Int) throws(StorageError) {
-        guard isStalled, pending[start...].contains(where: \.record.makesRoom) else { return try log.append(batch) }
+    private mutating func append(_ batch: [Sequenced]) throws(StorageError) {
+        guard isStalled, pending.contains(where: \.record.makesRoom) else { return try log.append(batch) }
         try log.appendWithReserve(batch)
         compactAt = .zero
     }
