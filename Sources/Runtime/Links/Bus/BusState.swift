@@ -2,7 +2,7 @@ import Model
 
 /// The state shared by the owner and the two threads of a bus, protected by one lock.
 struct BusState {
-    /// A command for the send thread.
+    /// A command for ``BusSender``.
     enum Command {
         /// Open a lane, or reconnect it if the address has changed.
         case connect(NodeID, HostPort)
@@ -26,7 +26,7 @@ struct BusState {
         }
     }
 
-    /// The size of the frames queued for one peer, here and in the send thread.
+    /// The size of the frames queued for one peer, here and in ``BusSender``.
     struct Queue {
         /// The total size of the frames, in bytes.
         var bytes = 0
@@ -35,7 +35,7 @@ struct BusState {
     }
 
     var sessions: LinkSessions
-    /// Commands that the send thread has not received yet.
+    /// Commands that ``BusSender`` has not received yet.
     var commands: [Command] = []
     /// The queue size for each peer. A peer has an entry only if the owner has asked the bus to connect to it.
     var queues: [NodeID: Queue] = [:]
@@ -81,7 +81,7 @@ struct BusState {
         return writable
     }
 
-    /// Processes a verified hello and creates the resulting commands for the send thread.
+    /// Processes a verified hello and creates the resulting commands for ``BusSender``.
     mutating func apply(_ hello: LinkHello) -> LinkSessions.Outcome {
         if let reason = sessions.refusal(of: hello) { return LinkSessions.Outcome(dropped: reason) }
         guard queues[hello.sender.node] != nil else { return LinkSessions.Outcome(dropped: .stranger) }
