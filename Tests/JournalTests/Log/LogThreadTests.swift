@@ -211,9 +211,14 @@ struct LogThreadTests {
         #expect(!thread.hasRoom)
         #expect(try read(thread)?.get().sequences == [2])
         storage.capacity = .max
-        // Everything that waited is synced before the next write.
-        #expect(notices.durable(13))
-        #expect(notices.first { if case .recovered = $0 { true } else { nil } } == true)
+        // The order of the two notices depends on whether the retry or a compaction is the first to find space.
+        var (isDurable, hasRecovered) = (false, false)
+        _ = notices.first { notice -> Bool? in
+            if case .durable(13, _) = notice { isDurable = true }
+            if case .recovered = notice { hasRecovered = true }
+            return isDurable && hasRecovered ? true : nil
+        }
+        #expect(isDurable && hasRecovered)
         #expect(try read(thread, through: 13)?.get().sequences == Array(2...13))
         #expect(thread.hasRoom)
         thread.close()
