@@ -16,9 +16,10 @@ extension Replication {
         guard let index = index(of: peer), lanes[index].boot == boot else { return }
         counters.framesReceived += 1
         lanes[index].heard(frame, at: turn.now)
+        let delay = frame.hasOnlyDiskMessages ? (bytes.count, turn.now + settings.acknowledgementDelay) : nil
         if frame.sequence == 0 {
             applyItems(frame.items, on: index, in: &turn)
-        } else if lanes[index].inbound.accept(frame.sequence, delaying: frame.hasOnlyDiskMessages ? bytes.count : nil) {
+        } else if lanes[index].inbound.accept(frame.sequence, delay: delay) {
             let (sequence, early) = applyItems(frame.items, on: index, in: &turn)
             lanes[index].inbound.awaitSync(of: sequence, early: early)
             lanes[index].synced(through: syncedRecords.through, syncedRecords.vector)

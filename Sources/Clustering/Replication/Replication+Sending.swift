@@ -10,8 +10,9 @@ extension Replication {
                 turn.effects.append(.outdated(lanes[index].peer, version: lanes[index].version))
             }
         }
-        for index in lanes.indices where lanes[index].inbound.owesAcknowledgement {
-            sendUnsequenced([], on: index, in: &turn)
+        for index in lanes.indices {
+            lanes[index].inbound.advance(to: turn.now)
+            if lanes[index].inbound.owesAcknowledgement { sendUnsequenced([], on: index, in: &turn) }
         }
         countReplicas(in: &turn)
     }
@@ -22,7 +23,6 @@ extension Replication {
     mutating func advance(_ index: LaneIndex, digest: UInt64, in turn: inout ReplicationTurn) {
         let isPulseDue = lanes[index].takePulse(after: settings.pulseInterval, at: turn.now)
         let isIdle = lanes[index].isIdle(for: settings.stallInterval, at: turn.now) && lanes[index].room(settings) > 0
-        lanes[index].inbound.endDelay()
         resend(index, in: &turn)
         if lanes[index].needsConnection(after: settings.cycleInterval, at: turn.now) { reconnect(index, in: &turn) }
         if lanes[index].epoch != nil { lanes[index].told.announceSubscribers(subscribers.version) }

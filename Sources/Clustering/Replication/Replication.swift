@@ -200,6 +200,8 @@ package struct Replication {
 
     /// Performs everything that is due: pulses, resends, new connections, and pulls from other peers.
     package mutating func advance(in turn: inout ReplicationTurn) {
+        // Delayed acknowledgements are due much more often than the other tasks.
+        if nextAcknowledgement <= turn.now, turn.now < nextPeriodicTasks { return flush(in: &turn) }
         lastAdvance = turn.now
         let registry = turn.ledger.registry
         replicated.update(from: registry)
@@ -294,7 +296,13 @@ package struct Replication {
 
     /// When ``advance(in:)`` must be called next. The call is needed even if other methods were called in the meantime.
     package func nextDeadline(after now: MonotonicTime) -> MonotonicTime {
-        lanes.isEmpty ? .distantFuture : lastAdvance + settings.pulseInterval / 2
+        hasLanes ? min(nextPeriodicTasks, nextAcknowledgement) : .distantFuture
+    }
+
+    private var nextPeriodicTasks: MonotonicTime { lastAdvance + settings.pulseInterval / 2 }
+
+    private var nextAcknowledgement: MonotonicTime {
+        lanes.indices.reduce(.distantFuture) { min($0, lanes[$1].inbound.nextDeadline) }
     }
 
     /// Whether there is a lane to any peer.

@@ -23,6 +23,9 @@ package struct ReplicationSettings: Sendable {
     package var clockInterval: Duration = .seconds(10)
     /// How long to wait for an acknowledgement before all unacknowledged frames are sent again.
     package var resendInterval: Duration = .milliseconds(250)
+    /// How long the acknowledgement of messages can wait for their sync. It adds to the round trip that the sender
+    /// sees, so it must be much shorter than ``resendInterval``.
+    package var acknowledgementDelay: Duration = .milliseconds(20)
     /// How long a lane may be silent before the records of its peer are requested from other nodes.
     package var stallInterval: Duration = .seconds(1)
     /// How long a lane may be silent in one direction before event loops stop sending work to the peer.

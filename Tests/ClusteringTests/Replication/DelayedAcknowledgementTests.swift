@@ -32,11 +32,11 @@ struct DelayedAcknowledgementTests {
         #expect(bench.left.replicatedThrough == 4)
     }
 
-    @Test("reports their arrival before the sender would resend, even if the sync is slow")
+    @Test("reports their arrival long before the sender would resend, even if the sync is slow")
     func slowSync() throws {
         var bench = try bench()
         let tick = bench.right.replication.nextDeadline(after: .zero)
-        #expect(tick - .zero < ReplicationSettings().resendInterval)
+        #expect(tick - .zero < ReplicationSettings().resendInterval / 10)
         bench.right.advance(to: tick)
         bench.deliverLeft(at: tick)
         #expect(bench.left.replication.lag(of: bench.right.id, at: tick)?.unreceivedBytes == 0)

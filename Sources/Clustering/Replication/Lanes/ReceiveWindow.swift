@@ -12,6 +12,8 @@ package struct ReceiveWindow {
     package private(set) var owesAcknowledgement = false
     /// The frames whose acknowledgement is delayed.
     private var delayed = (frames: 0, bytes: 0)
+    /// When the delayed acknowledgement is due; `.distantFuture` if there is none.
+    package private(set) var nextDeadline = MonotonicTime.distantFuture
 
     /// An acknowledgement is due at once when either of these limits is reached, so that the peer keeps sending.
     package static let delayLimit = (frames: 64, bytes: LaneFrame.targetBytes)
@@ -32,20 +34,23 @@ package struct ReceiveWindow {
 
     /// Accepts the next frame. Returns false if the frame is a duplicate or if an earlier one is missing.
     ///
-    /// - Parameter size: the size of the frame in bytes, if its acknowledgement can wait for the next sync. With nil,
-    ///   the acknowledgement is due at once.
-    package mutating func accept(_ number: UInt64, delaying size: Int? = nil) -> Bool {
+    /// - Parameter delay: the size of the frame, and until when its acknowledgement can wait for a sync. With nil, the
+    ///   acknowledgement is due at once.
+    package mutating func accept(_ number: UInt64, delay: (bytes: Int, end: MonotonicTime)? = nil) -> Bool {
         let isNext = number == received + 1
         if isNext { received = number }
-        if let size { delayed = (delayed.frames + 1, delayed.bytes + size) }
+        if let delay {
+            delayed = (delayed.frames + 1, delayed.bytes + delay.bytes)
+            nextDeadline = min(nextDeadline, delay.end)
+        }
         let isAtLimit = delayed.frames >= Self.delayLimit.frames || delayed.bytes >= Self.delayLimit.bytes
-        if !isNext || size == nil || isAtLimit { owesAcknowledgement = true }
+        if !isNext || delay == nil || isAtLimit { owesAcknowledgement = true }
         return isNext
     }
 
-    /// Makes a delayed acknowledgement due. Call it regularly, so that a slow sync does not make the peer resend.
-    package mutating func endDelay() {
-        if delayed.frames > 0 { owesAcknowledgement = true }
+    /// Makes the delayed acknowledgement due if its deadline has passed.
+    package mutating func advance(to now: MonotonicTime) {
+        if now >= nextDeadline { owesAcknowledgement = true }
     }
 
     /// Notes what must be synced before the last frame is durable.
@@ -73,5 +78,9 @@ package struct ReceiveWindow {
     }
 
     /// Notes that a frame was sent. Every frame contains the acknowledgements.
-    package mutating func acknowledged() { (owesAcknowledgement, delayed) = (false, (0, 0)) }
+    package mutating func acknowledged() {
+        owesAcknowledgement = false
+        delayed = (0, 0)
+        nextDeadline = .distantFuture
+    }
 }
