@@ -18,8 +18,8 @@ package struct CompactDictionary<Key: Hashable, Value> {
 
     @inlinable package var count: Int { storedValues.count }
     @inlinable package var isEmpty: Bool { storedValues.isEmpty }
-    @inlinable package var keys: some Collection<Key> { storedKeys }
-    @inlinable package var values: some Collection<Value> { storedValues.lazy.map { $0! } }
+    @inlinable package var keys: [Key] { storedKeys.elements }
+    @inlinable package var values: LazyMapSequence<[Value?], Value> { storedValues.lazy.map { $0! } }
 
     /// The position of an entry. It is valid until any entry is removed.
     @inlinable package func index(forKey key: Key) -> Int? { storedKeys.firstIndex(of: key) }
@@ -66,8 +66,9 @@ package struct CompactDictionary<Key: Hashable, Value> {
 }
 
 extension CompactDictionary: Sequence {
-    @inlinable package func makeIterator() -> some IteratorProtocol<(key: Key, value: Value)> {
-        zip(storedKeys, storedValues).lazy.map { (key: $0, value: $1!) }.makeIterator()
+    // With an opaque result type, loops in other modules would not be specialized.
+    @inlinable package func makeIterator() -> LazyMapSequence<Range<Int>, (key: Key, value: Value)>.Iterator {
+        storedValues.indices.lazy.map { (key: storedKeys[$0], value: storedValues[$0]!) }.makeIterator()
     }
 }
 
