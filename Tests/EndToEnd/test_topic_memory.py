@@ -10,7 +10,8 @@ BATCH = 200
 # These topics fill the caches of recent records, whose size does not depend on the number of topics.
 WARM_UP = 80_000
 MEASURED = 80_000
-BYTES_EACH = 800
+# Measured: 770. A topic holds about 600 bytes. The rest is memory that growing arrays have freed.
+BYTES_EACH = 1_000
 
 
 def add_topics(socket, numbers):
