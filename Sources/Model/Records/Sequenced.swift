@@ -23,9 +23,8 @@ package struct Sequenced: Sendable {
     /// Whether the message is part of the initial state that a table subscriber receives.
     package var isSnapshot = false
 
-    /// The rarely used fields. If this type were private, other modules could copy a `Sequenced` only through the
-    /// Swift runtime.
-    package final class Effect: Sendable {
+    /// The rarely used fields.
+    private final class Effect: Sendable {
         let transition: TopicTransition?
         let replacedReaders: FormerReaders?
         let number: UInt64?
