@@ -13,10 +13,13 @@ struct FieldWriter {
     /// The bytes written so far.
     var bytes: UnsafeRawBufferPointer { UnsafeRawBufferPointer(start: buffer.baseAddress, count: count) }
 
+    @inline(__always)
     mutating func u8(_ value: UInt8) { advance(by: 1).storeBytes(of: value, as: UInt8.self) }
 
+    @inline(__always)
     mutating func u64(_ value: UInt64) { advance(by: 8).storeBytes(of: value.bigEndian, as: UInt64.self) }
 
+    @inline(__always)
     mutating func varint(_ value: UInt64) { ByteWriter.forEachByte(ofVarint: value) { u8($0) } }
 
     mutating func string(_ value: String) {
@@ -28,6 +31,7 @@ struct FieldWriter {
     }
 
     /// Reserves the next `size` bytes and returns their address.
+    @inline(__always)
     private mutating func advance(by size: Int) -> UnsafeMutableRawPointer {
         precondition(size <= buffer.count - count, "the buffer has room for all fields")
         defer { count += size }
