@@ -70,7 +70,8 @@ struct HeadLines {
         let value = trimmed(line[line.index(after: colon)...])
         guard !name.isEmpty, name.allSatisfy(isToken), value.allSatisfy(isFieldContent) else { return nil }
         guard value.count <= nonASCIILimit || !hasLongNonASCIIRun(value) else { return nil }
-        return HeaderFields.Field(name: name.indices, value: value.indices)
+        // `Slice.indices` is not specialized, and would take longer than the parsing.
+        return HeaderFields.Field(name: name.startIndex..<colon, value: value.startIndex..<value.endIndex)
     }
 }
 
