@@ -57,6 +57,7 @@ struct LiveAttributes {
     /// there are more than `limit`.
     func topicTexts(upTo limit: Int = Self.topicLimit) throws(Refusal) -> [String] {
         let fields = try LiveFields(view, "topicName", "topic", "name")
+        if let text = Self.singleTopic(fields[0], fields[1], fields[2]) { return [text] }
         return try topicTexts([fields[0], fields[1], fields[2]], upTo: limit)
     }
 
@@ -94,11 +95,14 @@ struct LiveAttributes {
 
     /// Like ``topics()``, but takes the values of `topicName`, `topic` and `name`, already looked up.
     func topics(_ topicName: JSONView?, _ topic: JSONView?, _ name: JSONView?) throws(Refusal) -> [TopicName] {
-        // The fast path: nearly every publish names a single topic in `topicName`.
-        if topic == nil, name == nil, let text = topicName?.string, !text.utf8.contains(UInt8(ascii: ",")) {
-            return [try Self.topic(text)]
-        }
+        if let text = Self.singleTopic(topicName, topic, name) { return [try Self.topic(text)] }
         return try topics(of: try topicTexts([topicName, topic, name], upTo: Self.topicLimit))
+    }
+
+    /// The fast path: nearly every request names a single topic in `topicName`. Returns nil for anything else.
+    private static func singleTopic(_ topicName: JSONView?, _ topic: JSONView?, _ name: JSONView?) -> String? {
+        guard topic == nil, name == nil, let text = topicName?.string else { return nil }
+        return text.utf8.contains(UInt8(ascii: ",")) ? nil : text
     }
 
     private func topics(of texts: [String]) throws(Refusal) -> [TopicName] {
