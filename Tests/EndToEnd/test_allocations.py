@@ -1,4 +1,4 @@
-"""Compares the memory allocations for each publish and each delivery with the committed thresholds."""
+"""Compares the memory allocations for each publish, delivery and connection with the committed thresholds."""
 
 import json
 import os
@@ -9,11 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from bystanders import memory
 from cluster import BINARY, Cluster
 
 HERE = Path(__file__).resolve().parent / "allocations"
 THRESHOLDS = json.loads((HERE / "thresholds.json").read_text())
 PUBLISHES = 2_000
+CONNECTIONS = 5_000
 
 pytestmark = [
     pytest.mark.alone,  # on a busy machine, more messages share one tick or fewer do, which changes the count
@@ -90,6 +92,36 @@ def test_allocations_for_each_publish_and_delivery_stay_below_the_thresholds(cou
         if publish <= limit["perPublish"] and delivery <= limit["perDelivery"]:
             return
     raise AssertionError(f"allocations: {tries}; thresholds: {limit}")
+
+
+def growth_per_connection(node, measure):
+    """How much `measure()` grows for each client that connects and subscribes. Closing does not count."""
+    command = [str(BINARY), "bench", "idle", "--url", node.url, "--subscribers", str(CONNECTIONS), "--at-once", "128",
+               "--seconds", "300"]  # fmt: skip
+    # The first connection initializes the libraries.
+    load(node, subscribers=1, messages=1, in_flight=1)
+    before = measure()
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as client:
+        try:
+            # The client prints its first line when all are subscribed.
+            assert client.stdout.readline()
+            growth = (measure() - before) / CONNECTIONS
+            assert node.metric("roost_subscriptions") >= CONNECTIONS
+        finally:
+            client.kill()
+    print(f"{growth:.1f} per connection")
+    return growth
+
+
+def test_allocations_for_each_connection_stay_below_the_threshold(counted):
+    assert growth_per_connection(*counted) <= THRESHOLDS["connection"]["allocations"]
+
+
+def test_the_memory_of_an_idle_connection_stays_below_the_threshold(monkeypatch):
+    monkeypatch.setenv("ROOST_LOOPS", "1")
+    # A new node has no freed memory that the connections could reuse.
+    with Cluster(1) as cluster:
+        assert growth_per_connection(cluster[0], lambda: memory(cluster[0])) <= THRESHOLDS["connection"]["idleBytes"]
 
 
 def test_allocations_are_counted(counted):
