@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import socket
+import ssl
 
 import pytest
 
@@ -311,3 +312,42 @@ def test_a_congested_client_gets_its_replies_before_it_is_moved(node, connect_cl
     offsets = [each["offset"] for each in received if each["type"] == "event"]
     assert offsets == list(range(1, len(offsets) + 1)) and len(offsets) < 24
     assert [each.get("id", each["type"]) for each in received[len(offsets) :]] == ["kept", "drain"]
+
+
+class RawTLS:
+    """A TLS client that can also write unencrypted bytes to its socket."""
+
+    def __init__(self, secure):
+        self.socket, self.incoming, self.outgoing = dial(secure.address), ssl.MemoryBIO(), ssl.MemoryBIO()
+        self.tls = secure.authority.context().wrap_bio(self.incoming, self.outgoing, server_hostname="127.0.0.1")
+        self.complete(self.tls.do_handshake)
+        self.flush()
+
+    def flush(self, followed_by=b""):
+        self.socket.sendall(self.outgoing.read() + followed_by)
+
+    def complete(self, operation):
+        while True:
+            try:
+                return operation()
+            except ssl.SSLWantReadError:
+                self.flush()
+                self.incoming.write(self.socket.recv(65_536) or pytest.fail("the node has closed the connection"))
+
+
+@needs_openssl
+def test_a_request_that_is_followed_by_a_tls_error_leaves_no_session(tmp_path):
+    secure = Secure(tmp_path)
+    upgrade = (
+        b"GET /live HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
+        b"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+    )
+    with secure.cluster:
+        for _ in range(20):
+            client = RawTLS(secure)
+            with client.socket, contextlib.suppress(ConnectionError):
+                client.tls.write(upgrade)
+                client.flush(followed_by=b"x" * 20)
+                while client.socket.recv(65_536):
+                    pass
+        eventually("all sessions have ended", lambda: secure.node.metric("roost_connections") == 0)
