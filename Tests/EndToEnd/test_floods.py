@@ -351,3 +351,17 @@ def test_a_request_that_is_followed_by_a_tls_error_leaves_no_session(tmp_path):
                 while client.socket.recv(65_536):
                     pass
         eventually("all sessions have ended", lambda: secure.node.metric("roost_connections") == 0)
+
+
+@needs_openssl
+def test_input_after_the_end_of_tls_closes_the_connection(tmp_path):
+    secure = Secure(tmp_path)
+    with secure.cluster:
+        client = RawTLS(secure)
+        client.tls.write(b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n\1\r\n\r\n")
+        while client.complete(client.tls.read):
+            pass
+        client.tls.unwrap()
+        with client.socket, pytest.raises(ConnectionError):
+            for _ in range(64):
+                client.flush(followed_by=bytes(MEBIBYTE))

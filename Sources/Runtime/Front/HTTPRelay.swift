@@ -27,6 +27,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     /// Received bytes that are not passed on yet: an incomplete request head, or an upgrade and everything after it.
     private var held = ByteBuffer()
     private var hasPassedBytes = false
+    private var isInputClosed = false
     private var requests = 0
     private var responses = 0
     /// Whether the number of pending requests is at its limit. Later requests stay in `held`.
@@ -91,6 +92,10 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 
     func userInboundEventTriggered(context: ChannelHandlerContext, event: Any) {
         guard case ChannelEvent.inputClosed = event else { return context.fireUserInboundEventTriggered(event) }
+        // While NIOSSL shuts down a half-closed connection, it buffers all bytes after `close_notify` and repeats this
+        // event for each read. Without half-closure, it closes the connection instead.
+        if isInputClosed { try? context.channel.syncOptions?.setOption(.allowRemoteHalfClosure, value: false) }
+        isInputClosed = true
         // The client has closed its side, so an upgrade is no longer possible. Only answer the earlier requests.
         stopAcceptingRequests()
     }
