@@ -321,7 +321,6 @@ class RawTLS:
         self.socket, self.incoming, self.outgoing = dial(secure.address), ssl.MemoryBIO(), ssl.MemoryBIO()
         self.tls = secure.authority.context().wrap_bio(self.incoming, self.outgoing, server_hostname="127.0.0.1")
         self.complete(self.tls.do_handshake)
-        self.flush()
 
     def flush(self, followed_by=b""):
         self.socket.sendall(self.outgoing.read() + followed_by)
@@ -347,6 +346,7 @@ def test_a_request_that_is_followed_by_a_tls_error_leaves_no_session(tmp_path):
             client = RawTLS(secure)
             with client.socket, contextlib.suppress(ConnectionError):
                 client.tls.write(upgrade)
+                # The end of the handshake, the request and the invalid record arrive together.
                 client.flush(followed_by=b"x" * 20)
                 while client.socket.recv(65_536):
                     pass
@@ -365,3 +365,17 @@ def test_input_after_the_end_of_tls_closes_the_connection(tmp_path):
         with client.socket, pytest.raises(ConnectionError):
             for _ in range(64):
                 client.flush(followed_by=bytes(MEBIBYTE))
+
+
+def test_a_burst_of_presence_events_arrives_completely_although_the_loop_pauses(node):
+    rooms, members = [f"rooms/{number}" for number in range(1, 51)], 20
+    create_rooms(node, len(rooms))
+    with contextlib.ExitStack() as stack:
+        first, *others = (stack.enter_context(contextlib.closing(Wire(node, token=EVE))) for _ in range(members))
+        events = (frame for frame in frames(first) if frame["type"] == "presence")
+        joined = (event["data"]["connection"] for event in events if event["topic"] == rooms[-1])
+        first.say("subscribe", topicName=rooms, presence=True)
+        own = next(joined)
+        for wire in others:
+            wire.say("subscribe", topicName=rooms, presence=True)
+        assert len({own, *itertools.islice(joined, len(others))}) == members

@@ -60,6 +60,7 @@ package final class FrontLoop {
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
     /// Whether the processing of `pages` is already scheduled.
     private var arePagesDue = false
+    private var presenceInbox = PresenceInbox()
     /// The earliest time at which any connection may process more postponed input. Until then, NIO can read the
     /// sockets. It reads them only when no task is due.
     var postponedInputResumes = NIODeadline.distantPast
@@ -311,8 +312,33 @@ package final class FrontLoop {
 
     func presenceChanged(_ events: [PresenceEvent]) {
         webhooks?.run { $0.presenceChanged(events, at: $1.monotonic, into: &$2) }
-        shard.presenceChanged(events, at: settings.clock(), into: &effects)
+        var routing: [PresenceEvent] = []
+        for event in events {
+            switch event.key.scope.kind {
+            case .member, .subscribers, .typing: presenceInbox.append(.event(event))
+            // These decide where the next request or job goes, so they cannot wait.
+            case .responder, .sharingConsumer, .groupMember: routing.append(event)
+            }
+        }
+        shard.presenceChanged(routing, at: settings.clock(), into: &effects)
         executeEffects()
+        processPresence()
+    }
+
+    private func processPresence() {
+        while let item = presenceInbox.next() {
+            switch item {
+            case .event(let event): shard.presenceChanged([event], at: settings.clock(), into: &effects)
+            case .list(let id, let result): shard.presenceListed(id, result, into: &effects)
+            }
+            let startsPause = presenceInbox.count(notices: effects.count)
+            executeEffects()
+            guard startsPause else { continue }
+            pause.then {
+                self.presenceInbox.endPause()
+                self.processPresence()
+            }
+        }
     }
 
     /// Starts the shard. Call it once the loop can receive messages.
@@ -341,8 +367,8 @@ package final class FrontLoop {
     }
 
     func presenceListed(_ id: ReadID, _ result: Result<PresenceList, Refusal>) {
-        shard.presenceListed(id, result, into: &effects)
-        executeEffects()
+        presenceInbox.append(.list(id, result))
+        processPresence()
     }
 
     func verified(_ connection: ConnectionID, _ reference: RequestReference, _ result: Result<Principal, Refusal>) {

@@ -1,0 +1,39 @@
+import Broker
+import DequeModule
+import Model
+
+/// Presence events that a loop has yet to pass on to its clients.
+///
+/// Each event goes to all observers of its topic, so a burst of joins can cause millions of notices. The loop sends
+/// them in portions, and checks its sockets in between.
+struct PresenceInbox {
+    enum Item {
+        case event(PresenceEvent)
+        /// A list of members. It must follow the events that it already includes.
+        case list(ReadID, Result<PresenceList, Refusal>)
+    }
+
+    /// How many notices the loop sends between two pauses.
+    private static let portion = 4_096
+    /// With this many items waiting, the loop does not pause. So it reads no requests that would add more.
+    private static let limit = 100_000
+
+    private var items = Deque<Item>()
+    private var sentNotices = 0
+
+    mutating func append(_ item: Item) { items.append(item) }
+
+    /// Removes the oldest item. Returns nil if there is none, or during a pause.
+    mutating func next() -> Item? {
+        sentNotices < Self.portion || items.count >= Self.limit ? items.popFirst() : nil
+    }
+
+    /// Counts the notices of an item. Returns true if they start a pause.
+    mutating func count(notices: Int) -> Bool {
+        guard sentNotices < Self.portion else { return false }
+        sentNotices += notices
+        return sentNotices >= Self.portion
+    }
+
+    mutating func endPause() { sentNotices = 0 }
+}
