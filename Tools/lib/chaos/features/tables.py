@@ -82,7 +82,8 @@ class TableFollower(Wanderer):
         if not (data := await self.subscribe(opened, node, topicName=TABLE, **start)):
             return
         self.write("connected", node=node, since=self.cursor, cursor=data["cursor"])
-        self.cursor = {**(self.cursor or {}), **data["cursor"]}
+        # Do not merge: the reply omits partitions that this node has not seen, and they must be read again.
+        self.cursor = dict(data["cursor"])
         self.opened = opened
         while frame := await self.told(opened):
             self._follow(frame)
