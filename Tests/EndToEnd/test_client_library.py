@@ -507,15 +507,14 @@ def test_calls_on_an_ended_subscription_fail_with_closed(node, script):
 
 def test_errors_from_the_token_function_are_reported(guarded, script):
     program = script([guarded], """
-        let isBroken = true;
+        let calls = 0;
         const fetch = () => {
-          if (isBroken) throw new Error("no login");
+          if (++calls === 1) throw new Error("no login");
           return token;
         };
         const broken = client({ token: fetch });
         broken.on("error", (error) => say("error", error.code));
         say("failed", await broken.listTopics().catch((error) => [error.code, error.message]));
-        isBroken = false; // it is called again
         say("later", await code(broken.listTopics()));
         const silent = client({ token: () => undefined });
         silent.on("error", () => {});
