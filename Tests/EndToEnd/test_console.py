@@ -388,6 +388,7 @@ def test_a_trace_shows_who_gets_a_message_and_who_does_not(guarded, connect_clie
     eventually("both are listed", lambda: sorted([row[0], row[3]] for row in console.cells()) == subscribers)
     publisher.publish("console/traced", {"text": HOSTILE})
     eventually("the trace shows both subscribers", lambda: len(console.cells()) == 4)
+    console.see("no, filtered out")
     console.see("sale")
     assert "ann" in browser.run("document.querySelector('.message summary').textContent")
     console.go("connections")

@@ -137,7 +137,8 @@ class View {
   }
 
   #draw({ clients, others, body }) {
-    const rows = [...[...clients.values()].map((each) => rowOf(each)), ...others.values()];
+    const rows = [...clients.values()].map((each) => rowOf(each, each.outcome === "filtered" && "no, filtered out"));
+    rows.push(...others.values());
     if (rows.length) fill(body, table("Receivers", COLUMNS, rows));
   }
 
