@@ -10,8 +10,8 @@ import Model
 /// list of live receivers. If it has filters, the shard checks each message for it. If it has fallen behind, it reads
 /// from the log until it has caught up. In all three cases, it receives each message once.
 ///
-/// This is a class only for speed; it has one owner. As a struct of 10 KB, it was copied for every call of a non-mutating
-/// method, four times for each publish.
+/// This is a class only for speed; it has one owner. As a struct of 10 KB, it was copied for every call of a
+/// non-mutating method, four times for each publish.
 package final class Shard {
     let settings: ShardSettings
     let location: ShardLocation

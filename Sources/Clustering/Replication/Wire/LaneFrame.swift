@@ -38,8 +38,8 @@ package struct LaneFrame: Sendable {
         self.items = items
     }
 
-    /// Whether the frame contains only messages of disk topics. The receiver will soon report their sync, so it needs no
-    /// separate frame to report their arrival.
+    /// Whether the frame contains only messages of disk topics. The receiver will soon report their sync, so it needs
+    /// no separate frame to report their arrival.
     var hasOnlyDiskMessages: Bool {
         items.allSatisfy { item in
             switch item {
