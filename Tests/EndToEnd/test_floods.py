@@ -186,6 +186,19 @@ def test_a_flood_of_presence_changes_is_refused(node, connect_client, changes):
         connect_client(node, ANN).subscribe("rooms/1", presence=True)
 
 
+def test_a_member_at_the_rate_limit_can_renew_its_subscription(node):
+    create_rooms(node, 1)
+    room = {"topicName": "rooms/1"}
+    change = {"id": "change", "method": "set-presence", "attributes": {**room, "state": 1}}
+    renewal = {"id": "renewal", "method": "subscribe", "attributes": {**room, "presence": True}}
+    with contextlib.closing(Wire(node, token=EVE)) as wire:
+        wire.say("subscribe", **room, presence=True, id="join")
+        wire.answer("join")
+        send_together(wire, [change] * 599 + [renewal])
+        responses = itertools.islice((frame for frame in frames(wire) if frame["type"] == "response"), 600)
+        assert {each["id"] for each in responses if not each["ok"]} == {"change"}
+
+
 def test_only_the_start_of_a_large_burst_is_compressed(node, connect_client):
     client = connect_client(node, ANN)
     client.create("news")
