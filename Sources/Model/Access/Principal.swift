@@ -5,15 +5,15 @@ package struct Principal: Equatable, Sendable {
     package let groups: [String]
     /// The names of roles from the configuration.
     package let roles: [String]
-    /// The token's `topics` claim. It can only restrict what the roles allow. nil if the token has none.
+    /// The token's `topics` claim; nil if the token has none. The claim can only restrict what the roles allow.
     package let narrowing: TopicNarrowing?
     /// When the token expires; nil for never.
     package var expiry: WallTime?
     /// Rights on individual topics, for example from a signed subscription. They apply regardless of the roles and the
     /// `topics` claim. The topic's permission mask must still allow the action.
     package var grants: [TopicName: TopicRights] = [:]
-    /// Rights on all streams that are open to guests. These rights are for protocols that check each command against
-    /// their own rules. The rights do not apply to system topics, tables or requests to responders.
+    /// Rights on all streams that are open to guests. A protocol sets these rights if it checks each command against
+    /// its own access rules. The rights do not apply to system topics, tables or requests to responders.
     package var delegatedRights: TopicRights = []
 
     package init(
@@ -53,7 +53,8 @@ package final class TopicNarrowing: Equatable, Sendable {
     package let read: [TopicFilter]
     package let write: [TopicFilter]
     package let manage: [TopicFilter]
-    /// Topics that the token may consume from without `write` access. They must also match `read`.
+    /// Filters for the topics that the user may consume from without `write` access. These topics must also match a
+    /// filter in `read`.
     package let consume: [TopicFilter]
 
     package init(

@@ -84,8 +84,8 @@ package struct Base64URLEncoder {
 package func base64Decode(_ text: some BidirectionalCollection<UInt8>) -> [UInt8]? {
     let padding = text.suffix(2).reversed().prefix { $0 == UInt8(ascii: "=") }.count
     guard padding == 0 || text.count.isMultiple(of: 4) else { return nil }
-    // Translate to base64url by swapping `+` with `-` and `/` with `_`. Because the swap goes both ways, a `-` or `_`
-    // in the input is rejected.
+    // Translate to base64url by swapping `+` with `-` and `/` with `_`. A `-` or `_` in the input becomes `+` or `/`,
+    // which the base64url decoder rejects.
     return base64URLDecode(
         text.dropLast(padding).lazy.map { digit in
             switch digit {

@@ -52,7 +52,8 @@ package struct ByteWriter {
     /// Appends bytes without a length prefix.
     package mutating func raw(_ value: some Sequence<UInt8>) { bytes.append(contentsOf: value) }
 
-    /// Appends an array without a length prefix. Other modules cannot specialize the generic version.
+    /// Appends an array without a length prefix. This overload exists for speed: the compiler cannot specialize the
+    /// generic version for callers in other modules.
     package mutating func raw(_ value: [UInt8]) { bytes.append(contentsOf: value) }
 
     /// Appends several fields of at most `limit` bytes in all. This is much faster than appending each of them.

@@ -1,7 +1,8 @@
 /// A keyed hash: without the key nobody can find two inputs that collide.
 ///
-/// Swift's `Hasher` uses a new key in every process. This type's key can be stored in a file together with the hashes.
-/// The algorithm is SipHash-2-4: Aumasson and Bernstein, "SipHash: a fast short-input PRF", INDOCRYPT 2012.
+/// Swift's `Hasher` uses a new key in every process, so its hashes cannot be stored. With this type, the key can be
+/// stored in a file together with the hashes. The algorithm is SipHash-2-4: Aumasson and Bernstein, "SipHash: a fast
+/// short-input PRF", INDOCRYPT 2012.
 package struct SipHash: Sendable {
     package struct Key: Equatable, Sendable {
         package let low: UInt64

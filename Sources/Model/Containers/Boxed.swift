@@ -1,11 +1,13 @@
 /// A value on the heap. Copies share it until one of them is changed.
 ///
-/// Use it for the fields that few instances of a type need, so that the other instances pay only for a pointer.
+/// Use it for fields that most instances of a type do not need. An instance without these fields then stores only a nil
+/// pointer.
 @usableFromInline
 package struct Boxed<Value> {
     @usableFromInline
     final class Storage {
-        // Only a unique owner writes, and the compiler already checks the accesses to that owner.
+        // The runtime check for exclusive access is not needed. The value is written only when it has a single owner,
+        // and the compiler already checks the accesses to that owner.
         @usableFromInline @exclusivity(unchecked) var value: Value
 
         @inlinable init(_ value: Value) { self.value = value }
@@ -24,5 +26,5 @@ package struct Boxed<Value> {
     }
 }
 
-// Shared storage is never changed.
+// This is thread-safe, because the storage is never changed while it is shared.
 extension Boxed: @unchecked Sendable where Value: Sendable {}

@@ -3,8 +3,8 @@ import OrderedCollections
 /// A dictionary that stores its entries next to each other, for tables with an entry for every topic.
 ///
 /// A standard dictionary reserves a whole key and value for every free bucket, so it needs up to 2.7 times the size of
-/// its entries. Here a bucket takes only a few bytes. Unlike in an `OrderedDictionary`, removal takes constant time,
-/// and the order of the entries has no meaning.
+/// its entries. Here a bucket takes only a few bytes. Removal takes constant time because, unlike `OrderedDictionary`,
+/// this type does not keep the order of its entries.
 @usableFromInline
 package struct CompactDictionary<Key: Hashable, Value> {
     @usableFromInline var storedKeys: OrderedSet<Key>

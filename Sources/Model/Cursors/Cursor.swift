@@ -1,13 +1,15 @@
 /// How far a reader has read in a topic: the last offset that it has seen in each partition. A partition that is not
 /// listed has not been read.
 ///
-/// Each run (epoch) of a node writes to its own partition. To keep cursors small after many restarts, one summary entry
-/// can cover several runs. Such an entry has the offset ``completeOffset``. It means that the reader has seen all
-/// messages of that run and of the node's earlier runs.
+/// A *run* of a node lasts from one start of its process to the next stop, and is identified by an epoch. Each run
+/// writes to its own partition. To keep cursors small after many restarts, one *summary entry* can cover several runs.
+/// A summary entry names one run and has the offset ``completeOffset``. It means that the reader has seen all messages
+/// of that run and of the node's earlier runs.
 package struct Cursor: Equatable, Sendable {
     /// The last offset seen in each partition; never 0.
     package private(set) var offsets: [Partition: UInt64]
-    /// For each node and generation, the epoch up to which all runs have been read completely.
+    /// The summary entries. For each node and topic generation, the reader has seen all messages of this epoch and of
+    /// all earlier epochs.
     private var completeRuns: [Lineage: Epoch] = [:]
 
     /// All runs of one node in one generation of the topic.
@@ -20,8 +22,9 @@ package struct Cursor: Equatable, Sendable {
 
     /// The maximum number of partitions in a cursor from a client.
     package static let maximumPartitions = 16_384
-    /// This offset means that a run and all earlier ones were read completely. It is 2⁵³ − 1, the largest integer that
-    /// every JSON parser represents exactly. No real offset reaches it.
+    /// The offset that marks a summary entry: the reader has seen all messages of one run of a node, and of the node's
+    /// earlier runs. The value is 2⁵³ − 1, the largest integer that every JSON parser represents exactly. No real
+    /// offset reaches it.
     package static let completeOffset: UInt64 = 9_007_199_254_740_991
 
     package init() {
@@ -60,7 +63,7 @@ package struct Cursor: Equatable, Sendable {
         if offset > held { held = offset }
     }
 
-    /// All partitions in order with their offsets. Completely read runs have ``completeOffset``.
+    /// All partitions in order, with their offsets. The offset of a summary entry is ``completeOffset``.
     package var sorted: [(partition: Partition, offset: UInt64)] {
         var entries = offsets
         for partition in completePartitions { entries[partition] = Self.completeOffset }
@@ -70,7 +73,7 @@ package struct Cursor: Equatable, Sendable {
 
 // Runs that were read completely.
 extension Cursor {
-    /// Marks a partition, and all earlier runs of the same node, as completely read.
+    /// Marks a partition as completely read, together with the partitions that the same node wrote in earlier epochs.
     package mutating func complete(through partition: Partition) {
         let lineage = Lineage(partition)
         completeRuns[lineage] = max(completeRuns[lineage] ?? partition.origin.epoch, partition.origin.epoch)
@@ -91,7 +94,8 @@ extension Cursor {
         }
     }
 
-    /// Whether the cursor has entries that a summary entry already covers. Older clients send such cursors.
+    /// Whether the cursor has both a summary entry and individual entries for partitions that the summary covers. Older
+    /// clients send such cursors.
     package var isRedundant: Bool { !completeRuns.isEmpty && offsets.keys.contains { isComplete($0) } }
 
     /// An equivalent cursor without the entries that a summary entry covers.

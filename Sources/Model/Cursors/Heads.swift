@@ -1,13 +1,13 @@
 /// The last offset of each partition of a topic.
 ///
-/// The sequencer and every event loop hold this for every topic, and advance it for every message. So unlike a
-/// ``Cursor``, it needs no hashing, and no allocation for the first partition.
+/// The sequencer and every event loop hold this for every topic, and advance it for every message. It must therefore be
+/// cheaper than a ``Cursor``: it uses no hashing, and allocates no memory for the first partition.
 package struct Heads: Sendable {
     private typealias Head = (offset: UInt64, partition: Partition)
 
     /// Sorted by partition.
     private var others: [Head] = []
-    /// The partition that was added first. The offset is 0 until then.
+    /// The partition that was added first. Its offset is 0 as long as no partition has been added.
     private var first: Head = (
         0, Partition(origin: Origin(node: NodeID(rawValue: 0), epoch: Epoch(rawValue: 0)), generation: 0)
     )

@@ -1,4 +1,5 @@
-/// The messages that one origin published in one generation of a topic. Their offsets are 1, 2, 3 and so on.
+/// The messages that one origin (a node between two restarts) published in one generation of a topic. Their offsets are
+/// 1, 2, 3 and so on.
 ///
 /// As text: node and epoch in base64url (22 characters), a dot, and the generation, as in `AAECAwQFBgcAAQIDBAUGBw.1`.
 package struct Partition: Hashable, Comparable, Sendable, CustomStringConvertible {

@@ -1,4 +1,5 @@
-/// The last position that a node has in every journal. A journal is the sequence of records of one origin in one slot.
+/// For every journal, the position of the last record that a node has. A journal is the sequence of records that one
+/// ``Origin`` has written in one ``Slot``.
 package struct VersionVector: Equatable, Sendable {
     /// Every origin, sorted. Each record needs several lookups, and a binary search is much faster than hashing.
     package private(set) var origins: [Origin] = []
@@ -69,8 +70,8 @@ package struct VersionVector: Equatable, Sendable {
         return entries
     }
 
-    /// A 64-bit hash for each slot, over the journals of all origins for which `includes` returns true. Equal vectors
-    /// have equal hashes.
+    /// One 64-bit hash for each slot. A hash covers the slot's journals from the origins for which `includes` returns
+    /// true. Equal vectors have equal hashes.
     package func digest(where includes: (Origin) -> Bool) -> [UInt64] {
         var hashes = [UInt64](repeating: 0, count: Slot.count)
         for (origin, positions) in journals where includes(origin) {

@@ -1,4 +1,5 @@
-/// Identifies one run of a node as a writer of records: its start time in milliseconds (48 bits) and 16 random bits.
+/// Identifies one run of a node, from a start of its process to the next stop. An epoch consists of the start time in
+/// milliseconds (48 bits) and 16 random bits.
 ///
 /// A node creates a new epoch at every start. It syncs the epoch to disk before it writes any record.
 package struct Epoch: Hashable, Comparable, Sendable, CustomStringConvertible {
@@ -27,7 +28,8 @@ package struct Epoch: Hashable, Comparable, Sendable, CustomStringConvertible {
     package static func < (left: Epoch, right: Epoch) -> Bool { left.rawValue < right.rawValue }
 }
 
-/// The writer of a record: a node in one of its epochs. Only this origin writes to its journals.
+/// The writer of a record: one node during one run of its process. A node gets a new origin at every restart. Each
+/// origin has its own journals, to which nobody else writes.
 package struct Origin: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let node: NodeID
     package let epoch: Epoch

@@ -44,7 +44,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let purges: UInt8 = 7
     /// The first version in which nodes report who is connected to them.
     package static let users: UInt8 = 7
-    /// The first version in which a frame can allow its receiver to sync later.
+    /// The first version in which a frame can tell the receiving node that it may delay the sync to disk.
     package static let deferredSyncs: UInt8 = 8
     /// The first version with the peer messages and announcements of durable consumers.
     package static let consumers: UInt8 = 9

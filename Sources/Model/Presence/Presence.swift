@@ -1,4 +1,4 @@
-/// Identifies one presence entry: a connection, a topic, and what the connection announced there.
+/// Identifies one presence entry: a connection, a topic, and the kind of presence.
 package struct PresenceKey: Hashable, Comparable, Sendable {
     package let scope: PresenceScope
     /// The connection's session id, unique in the cluster.
@@ -141,8 +141,8 @@ package struct PresenceList: Equatable, Sendable {
     package let count: Int
     /// The number of different users among the members.
     package let userCount: Int
-    /// The sum of the subscriber counts that the event loops announce for the topic. A subscriber can count without
-    /// being present.
+    /// The sum of the subscriber counts that the event loops announce for the topic. A subscriber can be counted here
+    /// even if it is not one of the `members`.
     package let subscribers: Int
 
     package struct Member: Equatable, Sendable {

@@ -1,5 +1,5 @@
-/// Whether a peer message is returned to its sender when the receiver's node cannot be reached. A peer message that is
-/// not returned is sent once the node is reachable again.
+/// What happens to a peer message if the destination node cannot be reached. The message is either returned to its
+/// sender, or kept and sent when the node is reachable again.
 package enum ReturnPolicy: Sendable {
     /// The message is never returned.
     case never

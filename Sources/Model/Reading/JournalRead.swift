@@ -45,7 +45,8 @@ package struct JournalChunk: Sendable {
     package var next: UInt64
     /// Whether the read reached the end of the log.
     package var isAtEnd: Bool
-    /// Whether positions of the system slot are absent. The sender must then send a registry snapshot before the items.
+    /// Whether some records of the system slot no longer exist in the log. If so, the sender must send a snapshot of
+    /// the registry before it sends the items.
     package var needsSnapshot: Bool
     /// Whether the chunk stops before damaged records that may still be repaired.
     package var isHeldUp: Bool

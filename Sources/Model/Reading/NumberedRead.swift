@@ -1,10 +1,11 @@
 /// A reader's place in a topic as one number, for protocols whose clients cannot keep a ``Cursor``.
 ///
-/// Each node numbers a topic's messages from 1, in the order in which they reached it. A message's number is therefore
-/// the sum of the node's last offsets in all partitions, just after the message arrived. Nodes can receive messages in
-/// different orders, so a number is valid only together with the node that assigned it.
+/// Each node numbers a topic's messages from 1, in the order in which they reached it. A message's number equals the
+/// sum of the last offsets of all partitions just after the message arrived. For example, if two partitions are then at
+/// offsets 3 and 4, the message has number 7. Nodes can receive messages in different orders, so a number is valid only
+/// together with the node that assigned it.
 package struct Bookmark: Equatable, Sendable {
-    /// The run of the node that assigned the number, and the generation of the topic.
+    /// The node that assigned the number, its epoch at that time, and the generation of the topic.
     package let issuer: Partition
     /// The reader has seen all messages up to this number.
     package var number: UInt64
@@ -30,8 +31,9 @@ package struct NumberedRead: Sendable {
         case cursor(Cursor)
         /// After the message with this number.
         case number(UInt64)
-        /// After the message that had this number in an earlier run of this node, identified by the epoch. The
-        /// `current` run started after the local sequence number `restart`.
+        /// After the message that had this number before this node restarted. The epoch identifies the earlier run that
+        /// assigned the number. `current` is the node's present origin, and `restart` is the last local sequence number
+        /// before the latest restart.
         case formerNumber(UInt64, Epoch, current: Origin, restart: UInt64)
         /// After a message that was just published.
         case message(Receipt)

@@ -7,23 +7,24 @@ package struct TopicRead: Sendable {
     /// always returned.
     package let messageLimit: Int
     package let byteLimit: Int
-    /// Whether the reader is a queue group. If a message has duplicates, a group gets the copy with the earliest
-    /// timestamp. This holds even if the group has already read a later copy.
+    /// Whether the reader is a queue group. If a message was published more than once, a group gets the copy with the
+    /// earliest timestamp, even if it has already read a later copy.
     package let isForGroup: Bool
     /// Whether the answer may wait a few seconds for damaged records to be repaired.
     package let waitsForRepairs: Bool
-    /// For `following`: the only partition to read; nil for all. If a partition is set, the page also includes messages
-    /// that have duplicates in other partitions. A reader can then fetch the same copy that it delivered on another
-    /// node.
+    /// In the mode `following`, the only partition to read; nil to read all partitions.
+    ///
+    /// If a partition is set, the page includes its messages even if they are duplicates of messages in other
+    /// partitions. A reader that has moved here from another node can then fetch the same copy that it delivered there.
     package let partition: Partition?
-    /// The last offsets of all partitions that the reader's event loop has ever seen. Set this property to request
-    /// ``TopicPage/numbers``.
+    /// The last offset that the reader's event loop has seen in each partition, including old partitions. Set this
+    /// property to request ``TopicPage/numbers``.
     package var numberedHeads: Cursor?
 
     /// What to read, and in which order.
     package enum Mode: Sendable {
-        /// Messages past both `cursor` and the local sequence number `after`, in local sequence order. Waits until this
-        /// node has appended everything up to `through`.
+        /// The messages that come after `cursor` and also after the local sequence number `after`, ordered by local
+        /// sequence number. The read waits until this node has appended everything up to `through` to its log.
         case following(cursor: Cursor, after: UInt64, through: UInt64)
         /// Messages ordered by (time, origin). Starts after `since`, or returns the newest messages if `since` is nil.
         ///
@@ -105,7 +106,7 @@ package struct TopicPage: Sendable {
     package var messages: [Sequenced]
     /// For `following` and `resolve`: the ranges of offsets whose messages are gone, in order.
     package var gaps: [Gap]
-    /// Partitions of the requested cursor whose epoch this node has forgotten.
+    /// The partitions in the request's cursor that are so old that this node has forgotten their epochs.
     package var forgotten: [Partition]
     /// For `following`, the reader's new cursor. For `resolve`, the cursor to start from. For `history`, the cursor
     /// after the last returned message.
@@ -116,8 +117,8 @@ package struct TopicPage: Sendable {
     package var more: Bool
     /// Maps each message's local sequence to its message number, if the read asked for numbers. See ``Bookmark``.
     package var numbers: [UInt64: UInt64] = [:]
-    /// For `numbered`: the number of the topic's newest message. If the start is `.message`, this is that message's
-    /// number instead. It is nil if the start is unknown.
+    /// Set only in the mode `numbered`. Normally, this is the number of the topic's newest message. If the read starts
+    /// at `.message`, it is the number of the message named there. It is nil if the start of the read is unknown.
     package var number: UInt64?
 
     package init(

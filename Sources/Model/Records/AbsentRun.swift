@@ -1,4 +1,5 @@
-/// Positions of one journal that no node has any more, because they expired, were compacted or were lost.
+/// A range of positions in one journal whose records no longer exist on any node. The records have expired, were
+/// removed by compaction, or were lost.
 package struct AbsentRun: Equatable, Sendable {
     package let origin: Origin
     package let slot: Slot

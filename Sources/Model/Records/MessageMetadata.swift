@@ -54,7 +54,8 @@ package final class MessageMetadata: Equatable, Sendable {
             && left.excludedSession == right.excludedSession
     }
 
-    /// Writes the content type, and then the other fields as one run of bytes, which readers can skip.
+    /// Writes the content type, and then the other fields as one block with a length prefix, so that readers can skip
+    /// them.
     package func encode(into writer: inout ByteWriter) {
         var fields = ByteWriter(reservingCapacity: headerBytes + 64)
         fields.u8(excludedSession == nil ? 0 : 1)

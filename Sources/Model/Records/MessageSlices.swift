@@ -1,5 +1,5 @@
-/// The byte ranges of the fields in an encoded message. For readers that scan many messages and need few of their
-/// fields.
+/// The byte ranges of the fields in an encoded message. Use this type to scan many messages when only a few of their
+/// fields are needed.
 ///
 /// It accepts the same format as ``Record/decode(from:)``, but creates no objects.
 package struct MessageSlices {

@@ -1,4 +1,4 @@
-/// A replicated record, as its origin sequenced it. Immutable, so that threads can share it.
+/// A replicated record, exactly as the node that wrote it has sequenced it. Immutable, so that threads can share it.
 package final class Record: Sendable {
     package let origin: Origin
     package let slot: Slot
@@ -6,8 +6,8 @@ package final class Record: Sendable {
     package let position: UInt64
     /// The record's timestamp. The timestamps of one origin strictly increase.
     package let time: HybridTime
-    /// The last position in the origin's `system` journal when this record was written. A receiver must apply that
-    /// journal up to this position before it applies this record.
+    /// The record's dependency: the last position in its origin's `system` journal at the time of writing. A node that
+    /// receives this record must first apply the `system` journal up to that position.
     package let seen: UInt64
     package let body: Body
     /// The message; nil for other records.
@@ -49,7 +49,7 @@ package final class Record: Sendable {
         if case .departure = body { true } else { false }
     }
 
-    /// The partition that a message of this record belongs to.
+    /// The partition of `message`, which is the message in this record.
     package func partition(of message: Message) -> Partition {
         Partition(origin: origin, generation: message.generation)
     }
@@ -77,8 +77,8 @@ package final class Message: Sendable, Equatable {
     package let metadata: MessageMetadata?
     /// The row data if the message belongs to a table; nil otherwise.
     package let row: RowVersion?
-    /// For a row deletion: the row's last value, if known. It is sent to peers but never written to disk. Deletion
-    /// records are kept for a long time, and must not keep the deleted data with them.
+    /// For a row deletion: the row's last value, if known. The value is sent to peers but never written to disk,
+    /// because deletion records are kept for a long time and must not preserve deleted data.
     package let formerPayload: [UInt8]?
 
     package init(
@@ -163,7 +163,7 @@ package enum TopicChange: Sendable, Equatable {
     }
 }
 
-/// Announces a node as a member. It is the first record of every epoch.
+/// Announces a node as a member of the cluster. A node writes this record first after every start.
 package struct MemberRecord: Sendable, Equatable {
     package let node: NodeID
     /// The name from the node's configuration.

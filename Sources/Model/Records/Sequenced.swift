@@ -13,7 +13,8 @@ package struct Sequenced: Sendable {
     /// Whether this duplicate has an earlier timestamp than the copy that arrived first. Subscribers skip it; queue
     /// groups receive it.
     ///
-    /// Groups use the earliest copy, so that all nodes agree on which node dispatches the message.
+    /// Copies of a message can reach the nodes in different orders. Groups always use the copy with the earliest
+    /// timestamp, so that all nodes agree on which node dispatches the message.
     package let isEarlierCopy: Bool
     /// Whether this is a placeholder for lost messages of a memory topic. This node will never receive the missing
     /// messages up to and including this offset.
@@ -38,7 +39,8 @@ package struct Sequenced: Sendable {
 
     /// - Parameters:
     /// - transition: how the record changed a topic's definition; nil if it did not.
-    /// - replacedReaders: the readers of this node's previous version of the row; if nil, `row.former` is used.
+    /// - replacedReaders: who could read the row version that this record replaces on this node. If nil, `row.former`
+    ///   is used instead.
     package init(
         sequence: UInt64, record: Record, transition: TopicTransition? = nil, isSilent: Bool = false,
         isEarlierCopy: Bool = false, isLost: Bool = false, isSyncDeferred: Bool = false,
@@ -56,7 +58,7 @@ package struct Sequenced: Sendable {
     /// How the record changed a topic's definition; nil if it did not.
     package var transition: TopicTransition? { effect?.transition }
 
-    /// The readers of this node's previous version of the row; if nil, `row.former` is used.
+    /// Who could read the row version that this record replaces on this node. If nil, `row.former` is used instead.
     package var replacedReaders: FormerReaders? { effect?.replacedReaders }
 
     /// The message's number in its topic on this node; nil unless a client has asked for numbers. See ``Bookmark``.
@@ -81,10 +83,10 @@ package struct Draft: Sendable {
     package let timeToLive: Duration?
     package let payload: [UInt8]
     package let metadata: MessageMetadata?
-    /// Whether this node writes a record even if another origin has already published the same message. This is needed
-    /// for `replicated`, because a node can count replicas only for its own records.
+    /// Whether this node writes its own record even if the message is a duplicate from another origin. The
+    /// acknowledgement level `replicated` needs this, because a node can count replicas only for its own records.
     package let needsOwnRecord: Bool
-    /// Whether the publisher waits for `stored` or `replicated`.
+    /// Whether the publisher waits for the acknowledgement level `stored` or `replicated`.
     package let isAwaited: Bool
     /// The row data if the topic is a table; nil otherwise.
     package var row: RowDraft?
@@ -123,8 +125,8 @@ package struct Receipt: Equatable, Sendable {
     package let partition: Partition
     package let offset: UInt64
     package let time: HybridTime
-    /// The local sequence number that acknowledgements wait for; 0 if the message is a duplicate that is already
-    /// durable.
+    /// The acknowledgement must wait until the record with this local sequence number is durable. The value is 0 if the
+    /// message is a duplicate and the original is already durable.
     package let sequence: UInt64
     /// Whether the message is a duplicate. If so, the partition, offset and time are those of the original.
     package let isRepeat: Bool

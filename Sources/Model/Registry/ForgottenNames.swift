@@ -21,7 +21,8 @@ package struct TopicFingerprint: Hashable, Comparable, Sendable {
 
 /// A registry record about forgetting the names of deleted topics.
 package enum PurgeRecord: Hashable, Sendable {
-    /// Starts the purge: all nodes forget the names of deleted topics, both past and future.
+    /// Starts the purge. From now on, all nodes forget the names of deleted topics, including topics that are deleted
+    /// later.
     case begun
     /// A deleted topic whose name is forgotten, with its last deleted generation. Only snapshots contain this record.
     case forgotten(TopicFingerprint, generation: UInt32)
@@ -42,11 +43,11 @@ struct ForgottenNames: Equatable, Sendable {
     private var buckets: [[Item]] = Array(repeating: [], count: bucketCount)
     private static let bucketCount = 1_024
     private(set) var count = 0
-    /// The names that the registry still has, by fingerprint. A peer that has already forgotten a name sends only its
-    /// fingerprint, which is looked up here.
+    /// The names that the registry still has, by fingerprint. If a peer has already forgotten a name, it sends only the
+    /// fingerprint. This node then looks up the name here.
     private var known: [TopicFingerprint: TopicName] = [:]
 
-    /// The last deleted generation of a forgotten name; 0 if the name is not forgotten.
+    /// The last deleted generation of the topic with this fingerprint; 0 if its name is not among the forgotten names.
     func ended(_ fingerprint: TopicFingerprint) -> UInt32 {
         let bucket = Self.bucket(of: fingerprint)
         let index = position(of: fingerprint, in: bucket)

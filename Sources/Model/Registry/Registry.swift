@@ -182,7 +182,7 @@ extension Registry {
         return (name(in: purge).flatMap { entries[$0]?.ended } ?? forgotten.ended(fingerprint)) >= generation
     }
 
-    /// The name of the topic that a record deletes; nil if this registry does not have it.
+    /// The name of the deleted topic that a purge record refers to; nil if this registry does not have the name.
     package func name(in purge: PurgeRecord) -> TopicName? {
         guard case .forgotten(let fingerprint, _) = purge else { return nil }
         return forgotten?.name(fingerprint)
@@ -198,7 +198,7 @@ extension Registry {
     private mutating func beginPurge() {
         guard forgotten == nil else { return }
         var names = ForgottenNames()
-        // A new dictionary allocates only what it needs.
+        // Build a new dictionary, because removing entries from the old one would not free their memory.
         var kept = CompactDictionary<TopicName, TopicEntry>()
         for entry in entries.values {
             if entry.isDeleted {

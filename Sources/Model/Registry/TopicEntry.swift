@@ -1,15 +1,16 @@
 /// Everything known about one topic name. Merging is commutative, associative and idempotent, so all nodes reach the
 /// same state.
 ///
-/// Deleting a generation also deletes all earlier ones. Within a generation, the creation with the earliest (time,
-/// origin) determines owner, kind and durability. The settings with the highest (revision, time, origin) win.
+/// Deleting a generation also deletes all earlier ones. If several nodes create the same generation, the creation with
+/// the earliest (time, origin) determines the owner, kind and durability. If several nodes change the settings, the
+/// change with the highest (revision, time, origin) wins.
 package struct TopicEntry: Equatable, Sendable {
     private var storage: Storage
 
-    /// Either case is a single pointer.
+    /// Both cases have the size of a single pointer.
     private enum Storage: Equatable {
-        /// The usual case: the topic has not changed since its creation, and the previous generation, if any, is
-        /// deleted. Everything else follows from the definition.
+        /// The usual case: the topic has not changed since its creation, and no earlier generation still exists. The
+        /// whole entry can then be derived from the definition.
         case unchanged(TopicDefinition)
         indirect case general(TopicName, ended: UInt32, [Generation], live: TopicDefinition?)
     }
@@ -30,7 +31,8 @@ package struct TopicEntry: Equatable, Sendable {
         package let groups: [String]
     }
 
-    /// Settings, with the revision and stamp that decide which ones win.
+    /// A topic's settings, with their revision and stamp. These two values decide which of several concurrent changes
+    /// wins.
     package struct Settings: Equatable, Sendable {
         package let revision: UInt64
         package let stamp: Stamp
@@ -82,7 +84,8 @@ package struct TopicEntry: Equatable, Sendable {
     /// Whether all known generations are deleted.
     var isDeleted: Bool { live == nil && generations.isEmpty }
 
-    /// The changes that recreate this entry, each with its original stamp. A snapshot sends them.
+    /// The changes that recreate this entry, each with its original stamp. A snapshot of the registry contains these
+    /// changes.
     package var retold: [(change: TopicChange, stamp: Stamp)] {
         var changes: [(change: TopicChange, stamp: Stamp)] = []
         if ended > 0 {
@@ -164,7 +167,8 @@ package struct TopicEntry: Equatable, Sendable {
         } else {
             merged.insert(other, at: index)
         }
-        // A repeated change must not replace the definition, which others share.
+        // If the change was already known, keep the existing definition object, because other parts of the node share
+        // it.
         if merged != generations { self = TopicEntry(name: name, ended: ended, generations: merged) }
     }
 }
@@ -205,7 +209,7 @@ package struct Stamp: Hashable, Comparable, Sendable {
         self.origin = origin
     }
 
-    /// The stamp of deletions in a snapshot. Their original stamps are not kept.
+    /// The stamp that a snapshot uses for all topic deletions, because their original stamps are not kept.
     package static let retold = Stamp(
         time: .zero, origin: Origin(node: NodeID(rawValue: 0), epoch: Epoch(rawValue: 0)))
 

@@ -33,8 +33,8 @@ package struct RowReaders: Equatable, Sendable {
     }
 }
 
-/// Who could read earlier versions of a row. When one of these readers loses access, that reader's copy of the row must
-/// be deleted.
+/// Who could read earlier versions of a row. If such a reader may not read the new version, the reader is told to
+/// delete its copy of the row.
 package enum FormerReaders: Equatable, Sendable {
     case nobody
     case some(RowReaders)

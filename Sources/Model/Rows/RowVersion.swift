@@ -1,9 +1,11 @@
 /// The table data of a message. The message's key identifies the row and the payload is its value. The payload `null`
 /// deletes the row.
 package struct RowVersion: Equatable, Sendable {
-    /// The row's previous revision on the publishing node, plus 1. A new row starts at 1.
+    /// The version's revision: 1 for a new row, and otherwise 1 more than the revision that the publishing node had
+    /// before.
     ///
-    /// A duplicate of another origin's message has revision 0, so that it never replaces the original.
+    /// If the message duplicates a message from another origin, its revision is 0, so that it never replaces the
+    /// original.
     package let revision: UInt64
     /// Who may read the row; nil for everybody who may read the table.
     package let readers: RowReaders?
@@ -19,8 +21,9 @@ package struct RowVersion: Equatable, Sendable {
 
 /// Orders the versions of a row. The version with the highest rank is the current one.
 ///
-/// The higher revision wins. So a write always beats the version that it was based on, whatever the clocks say. For
-/// equal revisions, the later (time, origin) wins. The order of arrival does not matter, so all nodes agree.
+/// The higher revision wins. A write increases the revision, so it always beats the version that it was based on, even
+/// if the clocks are wrong. For equal revisions, the later (time, origin) wins. The order of arrival does not matter,
+/// so all nodes agree.
 package struct RowRank: Comparable, Sendable {
     package let revision: UInt64
     package let stamp: Stamp
@@ -92,8 +95,8 @@ package struct RowDraft: Sendable {
     package let readers: Readers
     /// The rights to create, update and delete rows, from the table's permission mask.
     package let rights: PermissionMask.Rights
-    /// The publisher, who may change only rows that it can read. If it is nil, for example for an admin, this check is
-    /// skipped.
+    /// The publisher. A publisher may change only the rows that it can read. If this is nil, for example for an admin,
+    /// that check is skipped.
     package let writer: Principal?
     /// For a deletion: the row's current value. Subscribers receive it with the deletion.
     package var former: FormerRow?

@@ -48,7 +48,8 @@ package struct CronExpression: Equatable, Sendable {
         let minute = time.milliseconds.flooredQuotient(60_000) + 1
         var day = minute.flooredQuotient(1_440)
         var from = minute - day * 1_440
-        // Searching 40 years is enough. Even 29 February falls on each day of the week within that time.
+        // Searching 40 years is enough. Even the rarest date, 29 February on a given day of the week, occurs within
+        // that time.
         let last = day + 366 * 40
         while day <= last {
             let date = CivilDate(days: day)

@@ -30,9 +30,11 @@ package struct Schedule: Equatable, Sendable {
     package static let intervals: ClosedRange<Duration> = .seconds(1) ... .seconds(31_536_000)
     /// The maximum number of schedules per cluster, and per non-admin user.
     package static let (limit, userLimit) = (1_000, 100)
-    /// The maximum number of schedule ids that can be used within ``idMemory``: per cluster, and per non-admin user.
+    /// The maximum number of schedule ids in use: per cluster, and per non-admin user. The id of a removed schedule
+    /// still counts as in use for the time ``idMemory``.
     package static let (idLimit, userIDLimit) = (100_000, 10_000)
-    /// How long a removed schedule counts towards the id limits: 30 days. An id can never be used again.
+    /// How long a removed schedule counts towards the id limits: 30 days. Even after that time, its id cannot be used
+    /// again.
     package static let idMemory: Duration = .seconds(30 * 86_400)
     /// The limits for schedules.
     package enum Limit: Equatable, Sendable {

@@ -1,8 +1,8 @@
 /// The current date and time for a process. It follows the system's clock but ignores short-lived jumps.
 ///
 /// The system's clock can jump: an operator sets it, a time server is wrong, or a virtual machine is moved. If the node
-/// followed a wrong jump at once, messages would expire and be deleted for good. So it accepts a jump only after some
-/// time. Until then, it ignores the jump and uses a monotonic clock to advance the time.
+/// followed a wrong jump at once, messages would expire and be deleted for good. To prevent this, the calendar accepts
+/// a jump only after the jump has lasted for some time. Until then, the calendar advances with a monotonic clock.
 package struct Calendar: Sendable {
     /// The calendar follows the system clock immediately if the two differ by less than this tolerance: 1 s. This is
     /// well above the 128 ms that a time server corrects in one step (RFC 5905 §11.2).
@@ -29,7 +29,8 @@ package struct Calendar: Sendable {
         offset = Self.offset(of: system, at: steady)
     }
 
-    /// How many milliseconds the system's clock is ahead of the calendar because of a jump that is not accepted yet.
+    /// How many milliseconds the system's clock is ahead of the calendar. The value is 0 unless the system's clock has
+    /// jumped and the calendar has not accepted the jump yet.
     package var deviation: Int64 { jump.map { $0.offset.subtractingWithSaturation(offset) } ?? 0 }
 
     /// Returns the current time.

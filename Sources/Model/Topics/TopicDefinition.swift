@@ -15,7 +15,8 @@ package final class TopicDefinition: Equatable, Sendable {
     }
 
     package let name: TopicName
-    /// How many times a topic with this name was created, starting at 1.
+    /// Counts the topics that have had this name. The first topic has generation 1. If it is deleted and created again,
+    /// the new topic has generation 2.
     package let generation: UInt32
     package let kind: Kind
     package let durability: Durability
@@ -59,7 +60,8 @@ package final class TopicDefinition: Equatable, Sendable {
                 && left.created == right.created && left.creator == right.creator && left.settings == right.settings
     }
 
-    /// Whether this topic contains dead letters of `source`, and not of an earlier topic with the same name.
+    /// Whether this is the dead-letter topic of `source`. The result is false if it is left over from an earlier,
+    /// deleted topic that had the same name as `source`.
     ///
     /// A dead-letter topic's generation is at least that of its source.
     package func keepsDeadLetters(of source: TopicDefinition) -> Bool {

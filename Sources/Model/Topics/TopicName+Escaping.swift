@@ -2,9 +2,9 @@
 extension TopicName {
     /// Creates the topic name for a channel or topic of another protocol.
     ///
-    /// Forbidden characters are percent-encoded: `a,b` becomes `a%2Cb`. If a level is not in Unicode's normal form C,
-    /// its non-ASCII characters are percent-encoded too. A result of more than 255 bytes is cut, and ends with a hash
-    /// of the whole name.
+    /// Forbidden characters are percent-encoded: `a,b` becomes `a%2Cb`. If a level of the name is not in Unicode
+    /// Normalization Form C (NFC), its non-ASCII characters are percent-encoded too. A result of more than 255 bytes is
+    /// cut, and ends with a hash of the whole name.
     ///
     /// - Throws: ``TopicNameError/empty`` for an empty name.
     package init(escaping name: String) throws(TopicNameError) {
@@ -23,7 +23,7 @@ extension TopicName {
         try self.init(text)
     }
 
-    /// The name that ``init(escaping:)`` was given. A name that ``isShortened`` cannot be restored.
+    /// The original name that was passed to ``init(escaping:)``. It cannot be restored if ``isShortened`` is true.
     package var unescaped: String {
         guard text.utf8.contains(UInt8(ascii: "%")) else { return text }
         var bytes: [UInt8] = []
@@ -36,8 +36,8 @@ extension TopicName {
                 bytes.append(byte)
             }
         }
-        // Use the decoded name only if escaping it gives this topic again. Otherwise, a name that merely looks escaped
-        // could pose as another topic.
+        // Use the decoded name only if escaping it gives this topic name again. Otherwise, two different topic names
+        // could decode to the same name, and one topic could pose as the other.
         guard let name = String(validating: bytes, as: UTF8.self), (try? TopicName(escaping: name)) == self else {
             return text
         }
@@ -60,7 +60,7 @@ extension TopicName {
         }
     }
 
-    /// The byte for the two digits after a percent sign; nil if escaping never writes these digits.
+    /// Decodes the two hexadecimal digits after a percent sign. Returns nil if escaping never produces these digits.
     private static func escapedByte(startOf text: Substring.UTF8View) -> UInt8? {
         let digits = text.prefix(2).compactMap(hexadecimalDigits.firstIndex)
         guard digits.count == 2 else { return nil }

@@ -88,8 +88,8 @@ package enum TopicNameError: Error, Equatable, Sendable, CustomStringConvertible
 }
 
 extension String {
-    /// The levels of a topic name or filter. Splits on UTF-8 bytes, because a slash followed by a combining mark is a
-    /// single `Character`.
+    /// The levels of a topic name or filter. The text is split as UTF-8 bytes. Splitting by `Character` would miss a
+    /// slash that is followed by a combining mark, because the two form a single `Character`.
     package var topicLevels: [Substring] {
         utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false).map { Substring($0) }
     }
