@@ -3,21 +3,23 @@ import Model
 
 /// A consumer that is open on this event loop.
 ///
-/// This is a class, so that the shard can change a consumer and the shard's other parts in the same call. Only
-/// ``Consumers`` keeps a reference between turns.
+/// This is a class, so that one call can change both a consumer and other parts of the shard. Between two inputs to the
+/// shard, only ``Consumers`` keeps a reference to the consumer.
 final class Consumer {
     enum Stage {
-        /// The directory has not answered yet.
+        /// The consumer directory has not yet answered the request to open the consumer.
         case claiming
-        /// The directory has stored the consumer's new holder, and the consumer waits for that record to be replicated.
-        /// It also looks for the topics in which it has unread messages.
+        /// The directory has written a record that names the consumer's new holder (its connection). The consumer is
+        /// waiting for that record to be replicated. In this stage, the consumer also looks for the topics in which it
+        /// has unread messages.
         case resuming(OpenedConsumer)
         case open
     }
 
     let address: ConsumerAddress
     let key: ConsumerKey
-    /// The connection that holds the consumer, and its `open` request; nil if the consumer dispatches for a group.
+    /// The connection that holds the consumer, and its `open` request. It is nil for the dispatcher of a consumer
+    /// group, which has no connection.
     let client: (connection: ConnectionID, request: RequestReference)?
     let options: ConsumerOptions
     var stage = Stage.claiming
@@ -49,7 +51,7 @@ final class Consumer {
     /// Whether the consumer's position is stored.
     var isDurable: Bool { saves.isEnabled }
 
-    /// Returns the snapshot to store, and the serial of the last delivery in that snapshot.
+    /// Returns the snapshot to store, and the serial number of the last delivery in that snapshot.
     func snapshot(isFinal: Bool) -> (snapshot: ConsumerSnapshot, serial: UInt64) {
         let progress = ConsumerProgress(
             subscriptions: subscriptions.started, state: state, sessions: sessions, lastNumber: window.lastNumber,
@@ -67,8 +69,8 @@ final class Consumer {
         return matches.filter { !$0.skipsOwn }
     }
 
-    /// Returns the highest guarantee among the subscriptions. If the publisher chose a lower guarantee, returns that
-    /// one.
+    /// Returns the guarantee with which to deliver a message. This is the highest guarantee among the subscriptions,
+    /// unless the publisher has chosen a lower one.
     func guarantee(of message: Message, for subscriptions: [ConsumerSubscription]) -> DeliveryGuarantee {
         let wanted = subscriptions.lazy.map(\.guarantee).max() ?? .unacknowledged
         guard wanted > .unacknowledged, let name = options.guaranteeHeader,
@@ -129,8 +131,8 @@ struct Consumers {
         countsOfFilters[filter] = countsOfFilters[filter].flatMap { $0 > 1 ? $0 - 1 : nil }
     }
 
-    /// The number of subscriptions that match each topic. After checking `limit` topic names, this stops counting
-    /// wildcard subscriptions.
+    /// The number of subscriptions that match each topic. To bound the work, wildcard subscriptions are no longer
+    /// counted once `limit` topic names have been checked.
     func counts(among topics: Topics, limit: Int) -> [TopicName: UInt64] {
         var (counts, left): ([TopicName: UInt64], Int) = ([:], limit)
         for (filter, count) in countsOfFilters where left > 0 || filter.exact != nil {

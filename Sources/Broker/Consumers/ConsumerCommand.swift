@@ -6,7 +6,8 @@ import Model
 /// It can outlive its connection and continue on any node. A session holds at most one consumer. All commands except
 /// ``open(_:)`` are refused until the reply to `open` has been sent.
 package enum ConsumerCommand: Sendable {
-    /// Creates or resumes a consumer. If another connection holds it, on any node, that connection loses it first.
+    /// Creates or resumes a consumer. If another connection on any node holds the consumer, the consumer is first taken
+    /// away from that connection.
     case open(ConsumerOptions)
     /// Adds subscriptions. Each replaces the subscription with the same ``ConsumerSubscription/id``. The topics need
     /// not exist.
@@ -23,8 +24,8 @@ package enum ConsumerCommand: Sendable {
     /// Replaces the opaque state that the protocol stores with the consumer, at most 64 KiB. The reply is sent when the
     /// state is replicated.
     case setState([UInt8])
-    /// Releases the consumer. If `expiry` is not nil, it replaces ``ConsumerOptions/expiry``. If the connection ends
-    /// without this command, the consumer keeps its expiry and its will.
+    /// Detaches the consumer from the session. If `expiry` is not nil, it replaces ``ConsumerOptions/expiry``. If the
+    /// connection ends without this command, the consumer keeps its expiry and its will message.
     case close(expiry: Duration?, keepsWill: Bool)
 }
 
@@ -46,7 +47,8 @@ package struct ConsumerOptions: Sendable {
     /// header's value is the raw value of a ``DeliveryGuarantee``. Messages without the header get the guarantee of the
     /// subscription.
     package var guaranteeHeader: String?
-    /// Whether a resumed consumer also receives missed messages whose guarantee is `unacknowledged`.
+    /// Whether a resumed consumer also receives the messages with the guarantee `unacknowledged` (QoS 0) that were
+    /// published while it had no connection.
     package var queuesUnacknowledged = true
     package var will: LastWill?
 
@@ -58,12 +60,12 @@ package struct ConsumerOptions: Sendable {
     }
 }
 
-/// A message that the cluster publishes after a consumer's connection is lost or its node has failed.
+/// A message that the cluster publishes if a consumer loses its connection, or if the consumer's node fails.
 package struct LastWill: Sendable {
     /// The message to publish, at most 128 KiB. Permission to publish it is checked when the consumer is opened.
     package var message: Command.Publish
-    /// How long the cluster waits before it publishes the will. If the consumer is resumed during the wait, the will is
-    /// dropped. If the consumer ends during the wait, the will is published at once.
+    /// How long the cluster waits before it publishes the will message. If the consumer is resumed during this time,
+    /// the will message is discarded. If the consumer ends during this time, the will message is published at once.
     package var delay: Duration
 
     package init(_ message: Command.Publish, delay: Duration) {
@@ -78,7 +80,8 @@ package enum DeliveryGuarantee: UInt8, Comparable, Sendable {
     case unacknowledged
     /// The message is delivered again until the client acknowledges it.
     case atLeastOnce
-    /// The node replicates the delivery's number before it sends the message, so the client can recognize every repeat.
+    /// Before the node sends the message, it replicates the number of the delivery. A redelivery from any node then has
+    /// the same number, so the client can recognize it as a duplicate.
     case exactlyOnce
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
@@ -165,8 +168,8 @@ package struct ConsumerDelivery: Sendable {
     package let guarantee: DeliveryGuarantee
     /// Whether the message may have been sent before.
     package let isRedelivery: Bool
-    /// The subscriptions that match the message. All matching subscriptions without a group share one delivery. Each
-    /// group causes a separate delivery.
+    /// The subscriptions that match the message. A message is delivered once for all matching subscriptions that have
+    /// no group. For a subscription with a group, it is delivered separately.
     package let subscriptions: [ConsumerSubscription]
     /// The tag of ``ConsumerCommand/enqueue(_:_:tag:)``; empty for other messages.
     package let tag: [UInt8]

@@ -19,25 +19,26 @@ enum ConsumerLimits {
     static let announcementBytes = 16 << 10
     /// The maximum number of queued steps for a consumer's subscribe and unsubscribe requests.
     static let steps = 50_000
-    /// A consumer accepts no more messages from its protocol or from a group once its pending deliveries reach this
-    /// count or total size.
+    /// The limits for a consumer's pending deliveries: their number and their total size. At either limit, the consumer
+    /// accepts no more messages from its protocol or from a group.
     static let enqueued = (count: 20_000, bytes: 16 << 20)
 
     /// The maximum number of deliveries that a consumer can have in flight.
     static let window = 1_000
-    /// How many messages a consumer reads ahead of its window. Further messages remain in the log.
+    /// How many messages a consumer may load from the log in addition to those in flight. Further messages remain in
+    /// the log.
     static let readAhead = 256
     /// A consumer stops reading when its deliveries in memory reach this size.
     static let windowBytes = 4 << 20
-    /// Once a record has this size, no further cursors are added to it. After a resume, the topics without a cursor
-    /// start at their oldest message.
+    /// The size at which no further cursors are added to a consumer's record. When the consumer is resumed, each topic
+    /// without a cursor starts at its oldest message.
     static let progressBytes = 1 << 20
     /// How many of its most recent sessions a consumer remembers. ``ConsumerSubscription/skipsOwn`` skips the messages
     /// that these sessions published.
     static let sessions = 4
 
-    /// How long a resumed consumer waits for messages that reached its previous node but have not reached this node.
-    /// After this time, the messages are reported as lost.
+    /// How long a consumer that has moved to this node waits for messages that its previous node had, but that this
+    /// node has not received yet. After this time, the messages are reported as lost.
     static let replicationWait: Duration = .seconds(60)
     /// How often a resumed consumer checks for the missing messages during ``replicationWait``.
     static let replicationPoll: Duration = .milliseconds(50)

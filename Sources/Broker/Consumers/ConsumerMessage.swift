@@ -18,7 +18,7 @@ package enum DirectoryMessage: Sendable {
     /// Releases the consumer, or cancels `open`. Values that are nil stay as they are.
     case close(ConsumerKey, ConsumerAddress, ConsumerSnapshot?, expiry: Duration?, keepsWill: Bool)
 
-    /// Answers `open`. `saved` follows when the record that names the new holder is replicated.
+    /// Answers `open`. The directory later sends `saved`, once the record with the consumer's new holder is replicated.
     case granted(ConsumerID, generation: UInt64, resuming: ConsumerSnapshot?)
     /// Reports that a write is replicated, or why `open` or `save` failed.
     case saved(ConsumerID, Refusal?)
@@ -39,7 +39,7 @@ package enum DirectoryMessage: Sendable {
 package enum ConsumerMessage: Sendable {
     /// Asks a node's directory for its record of a consumer.
     case inquiry(ConsumerKey, Inquiry, to: Origin)
-    /// Answers an inquiry. `isTaken` means that the asking node must abandon its attempt to open or clean up the
+    /// Answers an inquiry. If `isTaken` is true, the node that asked must give up its attempt to open or clean up the
     /// consumer.
     case answer(ConsumerKey, number: UInt64, from: Origin, ConsumerRecord?, isTaken: Bool)
     /// Tells a new member that its group has started.

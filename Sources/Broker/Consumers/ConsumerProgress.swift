@@ -8,13 +8,15 @@ struct ConsumerProgress {
     /// The ids of the latest sessions that held the consumer.
     var sessions: [String] = []
     var lastNumber: UInt16 = 0
-    /// The messages that the consumer has read and the client has not acknowledged, in order.
+    /// The messages that the consumer has read, but that the client has not acknowledged yet, in order.
     var deliveries: [PendingDelivery] = []
     /// How far the consumer has read. A topic without a cursor starts at its oldest message.
     var cursors: [TopicName: Cursor] = [:]
 
-    /// - Parameter isFinal: whether the consumer's holder has stopped sending. If false, the holder may send any of
-    ///   these deliveries before another holder reads the record.
+    /// Encodes the progress for the consumer's record.
+    ///
+    /// - Parameter isFinal: whether the consumer has stopped sending. If false, all deliveries are stored as "possibly
+    ///   sent", because they may still be sent after the record is written.
     func encoded(isFinal: Bool) -> [UInt8] {
         var writer = ByteWriter(reservingCapacity: 256 + state.count + 12 * deliveries.count)
         var partitions = PartitionNumbers()

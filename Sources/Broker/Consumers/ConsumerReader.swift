@@ -2,8 +2,9 @@ import Model
 
 /// How far a consumer has read in each topic.
 ///
-/// A consumer takes messages from the live stream while its window has room. Otherwise it falls behind in that topic,
-/// and reads the topic from the log later. It reads one page at a time, and the topics take turns.
+/// A consumer takes messages from the live stream while its window has room. If a message arrives while the window is
+/// full, the consumer falls behind in the message's topic. It later reads the missed messages from the log, one page at
+/// a time, and rotates among the topics in which it is behind.
 struct ConsumerReader {
     /// What the running read is for.
     enum Purpose {
@@ -29,7 +30,8 @@ struct ConsumerReader {
     /// Topics whose backlog is set aside, because no member of the group may consume them.
     private var parked = ArrivalList<TopicName>()
     private var running: (id: ReadID, purpose: Purpose)?
-    /// When the consumer stops waiting for messages that reached its previous node but have not reached this node.
+    /// When the consumer stops waiting for messages that its previous node had, but that this node has not received
+    /// yet.
     private(set) var waitsUntil = MonotonicTime.zero
     /// This node's sequence number when the consumer was opened.
     private(set) var openedAfter: UInt64 = 0
@@ -51,7 +53,8 @@ struct ConsumerReader {
         (self.cursors, waitsUntil) = (cursors, now + ConsumerLimits.replicationWait)
     }
 
-    /// Moves to the end of a topic, unless the consumer is behind in it.
+    /// Moves the consumer's cursor to the end of a topic. Does nothing if the consumer still has a backlog in that
+    /// topic.
     mutating func advance(to heads: Heads, in topic: TopicName) {
         guard keepsCursors, !heads.isEmpty, !isBehind(in: topic) else { return }
         heads.merge(into: &cursors[topic, default: Cursor()])

@@ -1,23 +1,24 @@
 import Model
 
-/// Decides when a consumer stores its progress. One save is in flight at a time, and the next one covers everything that
-/// has happened in the meantime.
+/// Decides when a consumer stores its progress. One save is in flight at a time, and the next save covers everything
+/// that has happened in the meantime.
 struct ConsumerSaves {
     /// What happens when a save is replicated.
     enum Action {
         case reply(ConsumerReply, RequestReference)
-        /// Exactly-once deliveries up to this serial can be sent.
+        /// Allows the exactly-once deliveries up to this serial number to be sent.
         case send(through: UInt64)
         case release(PendingDelivery.ID)
         /// The group's starting point is stored, so tell its members that the group has started.
         case admitMembers
     }
 
-    /// How long a save is delayed if nothing waits for it. Each full 64 KiB of the record adds the same delay again.
+    /// How long a save is delayed if nothing waits for it. The delay grows with the size of the record: 1 s, plus 1 s
+    /// for each full 64 KiB.
     private static let lazyDelay: Duration = .seconds(1)
     private static let retryDelay: Duration = .seconds(1)
-    /// The minimum time between two saves, for each full 64 KiB of the record. A request of a few bytes can cause a
-    /// save, and every node must then store the whole record.
+    /// Limits how often a large record is saved: two saves are at least 25 ms apart for each full 64 KiB of the record.
+    /// Without this limit, tiny requests could make every node store a large record again and again.
     private static let spacing: Duration = .milliseconds(25)
 
     let isEnabled: Bool
@@ -44,7 +45,7 @@ struct ConsumerSaves {
         schedule(at: turn.now.monotonic + Self.lazyDelay * (1 + lastSize >> 16), &turn)
     }
 
-    /// Schedules a save for the end of the current batch of inputs, or later if the record is large.
+    /// Schedules a save for the end of the current batch of inputs. The save of a large record may be delayed further.
     mutating func saveSoon(then action: Action? = nil, _ turn: inout Turn) {
         if let action { waiting.append(action) }
         schedule(at: turn.now.monotonic, &turn)

@@ -77,8 +77,8 @@ struct ConsumerSubscriptions {
         return true
     }
 
-    /// Removes a subscription. Returns its interest and group membership, which the caller must withdraw; nil if the
-    /// subscription did not exist.
+    /// Removes a subscription. Returns nil if the subscription did not exist. Otherwise, returns what the caller must
+    /// still withdraw: the request that other nodes forward messages (`holdsInterest`), and the group membership.
     mutating func remove(_ id: ID) -> (holdsInterest: Bool, membership: PresenceKey?)? {
         guard let removed = all.removeValue(forKey: id) else { return nil }
         account(for: removed, times: -1)

@@ -1,8 +1,8 @@
 import DequeModule
 import Model
 
-/// The messages that a consumer has read and its client has not acknowledged. Each message keeps the same 16-bit number
-/// until it is acknowledged. Messages are sent in the order in which they were added.
+/// The messages that a consumer has read, but that its client has not acknowledged yet. Each message keeps the same
+/// 16-bit number until it is acknowledged. Messages are sent in the order in which they were added.
 struct DeliveryWindow {
     /// The maximum number of deliveries in a record. The window can hold more than this only if the protocol has
     /// enqueued messages.
@@ -17,7 +17,7 @@ struct DeliveryWindow {
     private var bytes = 0
     /// How many of the deliveries come from groups.
     private(set) var assignedCount = 0
-    /// The serial of the last delivery whose number is replicated. The numbers of all earlier deliveries are replicated
+    /// The serial number of the last delivery that is part of a replicated save. All earlier deliveries are replicated
     /// too.
     private(set) var savedThrough: UInt64 = 0
     /// A lower bound on the deadlines of the deliveries in flight.
@@ -32,11 +32,11 @@ struct DeliveryWindow {
 
     var hasQueued: Bool { !queue.isEmpty }
 
-    /// Whether another delivery may be in flight.
+    /// Whether the window has room to send another delivery.
     var isOpen: Bool { deliveries.count - queue.count < size }
 
-    /// How many more messages the consumer may read. Negative if a page from the log had more messages than there was
-    /// room for.
+    /// How many more messages the consumer may read. The value is negative if a page from the log has overfilled the
+    /// window.
     var room: Int {
         let room = size + ConsumerLimits.readAhead - deliveries.count
         return bytes < ConsumerLimits.windowBytes ? room : min(0, room)
@@ -86,7 +86,7 @@ struct DeliveryWindow {
 
     /// Puts a delivery that is in flight back into the queue, at its original place.
     ///
-    /// - Parameter wasDeclined: whether the last attempt did not reach a client.
+    /// - Parameter wasDeclined: true if the last attempt never reached a client.
     mutating func requeue(_ number: UInt16, wasDeclined: Bool = false) {
         guard let delivery = deliveries[number], delivery.deadline != nil else { return }
         deliveries[number]!.deadline = nil
@@ -124,8 +124,9 @@ struct DeliveryWindow {
         (last.number, savedThrough) = (lastNumber, last.serial)
     }
 
-    /// Returns the deliveries near the front of the queue that can share a log read with `first`. They still need their
-    /// messages, and are in the same topic and partition, at or after its offset.
+    /// Returns the deliveries whose messages can be loaded from the log in the same read as the message of `first`.
+    /// These deliveries are near the front of the queue and have no message yet. They have the same topic and partition
+    /// as `first`, and the same or a higher offset.
     func unloaded(like first: PendingDelivery) -> [PendingDelivery] {
         queue.prefix(ConsumerLimits.readAhead).map { deliveries[$0]! }
             .filter { $0.needsMessage && $0.partition == first.partition && $0.topic == first.topic }

@@ -2,10 +2,12 @@ import Model
 
 // How messages leave a consumer's window.
 //
-// An exactly-once delivery follows MQTT 5.0 §4.3.3 and needs two replicated writes. First, the node stores the
-// delivery's number before it sends the message. So every repeat has the same number. Second, the node stores the
-// client's confirmation before it lets the client forget the number. So no repeat arrives once the client has forgotten
-// it.
+// An exactly-once delivery follows MQTT 5.0 §4.3.3 and needs two replicated writes:
+//
+// 1. The node stores the delivery's number, and only then sends the message. If the message is sent again, it has the
+//    same number, so the client recognizes the duplicate.
+// 2. The node stores the client's confirmation, and only then lets the client forget the number. After that, the
+//    message is never sent again.
 
 extension Shard {
     /// The minimum time between two searches for overdue deliveries.
@@ -80,9 +82,11 @@ extension Shard {
             && (delivery.wasSent || delivery.subscriptions.contains { consumer.subscriptions[$0.id] != nil })
     }
 
-    /// Abandons a delivery. If the client may remember the delivery's number, the node tells it to forget the number
-    /// (`released`) before reusing it. Otherwise the client would mistake a later message with this number for a
-    /// repeat.
+    /// Abandons a delivery.
+    ///
+    /// If an exactly-once delivery may have been sent, the client may still remember its number. The client would then
+    /// mistake a later message with that number for a duplicate. So the node sends `released`, which makes the client
+    /// forget the number, before the number is reused.
     func drop(_ delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) {
         let number = delivery.id.number
         if delivery.guarantee == .exactlyOnce, delivery.wasSent || delivery.item == nil {

@@ -92,8 +92,9 @@ extension Shard {
             }
             return true
         }
-        // A publisher may have repeated a message that the consumer read on its previous node. This node recognizes the
-        // repeat only if it has the original, so wait for the original to be replicated.
+        // A publisher may have sent a message twice, and the consumer may have read the first copy on its previous
+        // node. This node can recognize the second copy as a duplicate only if it has the first copy. So wait until the
+        // first copy has been replicated to this node.
         if consumer.subscriptions.hasExactlyOnce, let cursor = consumer.reader.cursors[name],
             cursor.offsets.contains(where: { isOnItsWay($1, of: $0, in: name, consumer, at: turn.now) })
         {

@@ -1,10 +1,10 @@
 import Model
 
-/// A part of a consumer's request that can take several turns.
+/// A part of a consumer's request that can take several iterations of the event loop.
 enum ConsumerStep {
-    /// Visits the topics that match a filter, a limited number in each turn.
+    /// Visits the topics that match a filter. Each iteration of the event loop visits a limited number of them.
     case scan(TopicFilter, Scan, after: TopicName? = nil)
-    /// Waits until the other nodes forward the filter's memory topics.
+    /// Waits until the other nodes confirm that they forward the messages of the memory topics that match the filter.
     case awaitInterest(TopicFilter)
     /// Waits until the subscription's group has started.
     case awaitAdmission(ConsumerSubscription.ID, until: MonotonicTime)
@@ -67,7 +67,7 @@ extension Shard {
         serve(consumer, &turn)
     }
 
-    /// Restores a consumer's subscriptions, once the record that names its new holder is replicated.
+    /// Restores a consumer's subscriptions. Called once the record with the consumer's new holder is replicated.
     func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
         for subscription in opened.subscriptions where register(subscription, of: consumer, &turn) {
             consumer.subscriptions.markStarted(subscription.id)
@@ -146,7 +146,8 @@ extension Shard {
 
     // MARK: Steps
 
-    /// Runs a consumer's steps until one must wait, or until the work for one turn is done.
+    /// Runs a consumer's queued steps. Stops when a step must wait, or when the work limit for one iteration of the
+    /// event loop is reached.
     func runSteps(of consumer: Consumer, _ turn: inout Turn) {
         var budget = settings.topicsPerTurn
         while budget > 0, let step = consumer.steps.popFirst() {
@@ -178,8 +179,8 @@ extension Shard {
         turn.schedule(.consumer(consumer.id, .steps), at: turn.now.monotonic + TopicWork.pause)
     }
 
-    /// Starts the pending subscriptions of a consumer that is closing, as far as one turn allows. Some clients subscribe
-    /// and disconnect without waiting for the reply.
+    /// Starts the pending subscriptions of a consumer that is closing, within the work limit for one iteration of the
+    /// event loop. This is needed because some clients subscribe and then disconnect without waiting for the reply.
     func finishStarting(_ consumer: Consumer, _ turn: inout Turn) {
         var budget = settings.namesPerTurn
         for step in consumer.steps where budget > 0 {
@@ -196,14 +197,15 @@ extension Shard {
             consumer.steps.append(.save(.admitMembers))
         }
         consumer.stage = .open
-        // The record marks some restored deliveries as never sent. They are about to be sent, so schedule a save.
+        // The stored record says that some of the restored deliveries were never sent. They are about to be sent, so
+        // schedule a save that updates the record.
         if consumer.window.hasQueued { consumer.saves.noteProgress(&turn) }
         if let client = consumer.client { run(.reply(.opened(opened), client.request), consumer, &turn) }
         serve(consumer, &turn)
     }
 
-    /// Visits the next batch of topics that match a filter, and queues a step for the remaining topics. Returns how
-    /// many names were checked.
+    /// Visits the next batch of topics that match a filter. If more topics remain, queues another step for them.
+    /// Returns how many names were checked.
     private func scan(
         _ filter: TopicFilter, _ scan: ConsumerStep.Scan, after last: TopicName?, limit: Int, _ consumer: Consumer,
         _ turn: inout Turn

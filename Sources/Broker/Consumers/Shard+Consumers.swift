@@ -83,8 +83,8 @@ extension Shard {
         turn.send(.open(consumer.key, request), toDirectoryOf: location.origin)
     }
 
-    /// Validates a will in the same way as a publish. The checks must run now, because there is no session to check
-    /// when the will is published.
+    /// Validates a will message in the same way as a publish. The checks must run now, because the session no longer
+    /// exists when the will message is published.
     private func prepare(
         _ will: LastWill, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) throws(Refusal) -> StoredWill {
@@ -163,8 +163,8 @@ extension Shard {
         case .release(let id):
             guard consumer.window.contains(id) else { return }
             consumer.window.setStage(.released, of: id.number)
-            // If the delivery is still queued, the client gets `released` when the delivery reaches the front of the
-            // queue.
+            // Send `released` now only if the delivery is in flight. For a queued delivery, it is sent when the
+            // delivery reaches the front of the queue.
             if consumer.window[id.number]?.deadline != nil { notify(consumer, .consumer(.released(id.number)), &turn) }
         case .admitMembers: sharing[consumer.key]?.start(&turn)
         }
@@ -302,7 +302,8 @@ extension Shard {
         }
     }
 
-    /// Delivers what the directory has written. The ledger does not wake a loop for its own records.
+    /// Delivers the records that the consumer directory has written. This must be done here, because an event loop is
+    /// not woken for records that it has written itself.
     func finishDirectoryInput(_ turn: inout Turn) {
         guard let writes = directory?.finishInput(&turn) else { return }
         for (holder, sequence) in writes {

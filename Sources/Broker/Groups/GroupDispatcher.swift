@@ -5,7 +5,8 @@ import Model
 /// log.
 ///
 /// A message is *outstanding* once it is enqueued. It becomes *settled* when it is acknowledged or abandoned. Settled
-/// messages are not tracked individually: they are the messages up to ``taken`` that are no longer outstanding.
+/// messages are not tracked individually. A message counts as settled if it is at or before the cursor ``taken`` and is
+/// not outstanding.
 struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
@@ -23,7 +24,8 @@ struct GroupDispatcher {
     private(set) var waitingCount = 0
     /// The payload bytes of the waiting messages.
     private(set) var waitingBytes = 0
-    /// Offsets that were enqueued before the dispatcher rewound its read position. They are not enqueued again.
+    /// Offsets that had already been enqueued when the dispatcher rewound its read position. When the dispatcher reads
+    /// them a second time, it skips them.
     var skipped = OffsetRanges()
     /// Offsets that members acknowledged after another node took over the partition. They are not in the group's record
     /// yet.
@@ -89,8 +91,8 @@ struct GroupDispatcher {
         waitingBytes += change * work.bytes
     }
 
-    /// Whether the queue has reached `limits` divided by `share`. For example, a `share` of 2 checks whether it is half
-    /// full.
+    /// Whether the queue has reached its limits. The limits are first divided by `share`, so a `share` of 2 asks
+    /// whether the queue is at least half full.
     func isFull(_ limits: (messages: Int, bytes: Int), share: Int = 1) -> Bool {
         waitingCount >= limits.messages / share || waitingBytes >= limits.bytes / share
     }
@@ -185,11 +187,12 @@ struct GroupDispatcher {
         }
     }
 
-    /// The settled offsets in the partitions for which `isOwned` returns true.
+    /// The offsets of the messages that were acknowledged or abandoned, in the partitions for which `isOwned` returns
+    /// true.
     ///
     /// - Parameters:
-    ///   - floor: returns a partition's offset up to which all messages are already known to be settled.
-    ///   - letters: messages not yet written to the dead-letter topic. They are still outstanding.
+    ///   - floor: returns an offset for each partition. The messages up to that offset are already known to be settled.
+    ///   - letters: messages that are not yet written to the dead-letter topic. They do not count as settled.
     func settled(after floor: (Partition) -> UInt64, except letters: [Work], where isOwned: (Partition) -> Bool)
         -> OffsetRanges
     {

@@ -2,7 +2,8 @@ import Model
 
 /// Identifies a queue group of a topic. Each message goes to one member of the group.
 ///
-/// Members that acknowledge messages and members that do not are in different groups, even if the names are the same.
+/// A group either uses acknowledgements or does not. If two members give the same group name but only one of them asks
+/// for acknowledgements, they are in different groups.
 package struct GroupKey: Hashable, Comparable, Sendable {
     package let topic: TopicName
     package let name: String
@@ -31,8 +32,8 @@ package struct GroupKey: Hashable, Comparable, Sendable {
     /// The index of the event loop that dispatches the group's messages, on a node with `loops` event loops.
     func loop(of loops: Int) -> Int { Int(hash64 % UInt64(max(1, loops))) }
 
-    /// A node's score in rendezvous hashing. When a node stops or restarts, the live node with the highest score takes
-    /// over the partitions of the ended run for this group.
+    /// A node's score in rendezvous hashing. When the node of `origin` stops or restarts, some node must dispatch its
+    /// remaining messages to this group. The live node with the highest score does that.
     func weight(of node: NodeID, for origin: Origin) -> UInt64 {
         // The finalizer of SplitMix64: if one input bit changes, about half of the bits of the weight change.
         var mixed = hash64 ^ node.rawValue &* 0x9E37_79B9_7F4A_7C15 ^ origin.node.rawValue ^ origin.epoch.rawValue << 1

@@ -3,7 +3,7 @@ import Model
 /// Tracks which of an event loop's connections are in queue groups, and which messages they have yet to acknowledge.
 ///
 /// A member subscribes to the topic like any other subscriber, but receives only the messages that are dispatched to
-/// it. It acknowledges each message by a number that is only valid on its connection.
+/// it. The member acknowledges each message with a number that is valid only on the member's connection.
 package struct GroupMemberships {
     private let settings: ShardSettings
     private let location: ShardLocation
@@ -78,7 +78,7 @@ package struct GroupMemberships {
 
     /// Marks a member's subscription as active, so that it can receive messages.
     ///
-    /// - Parameter heads: the offsets that the client was told when it subscribed.
+    /// - Parameter heads: the topic's latest offsets, as sent to the client in the reply to its subscription.
     package mutating func activate(in topic: TopicName, _ connection: ConnectionID, heads: Cursor?) {
         guard !clients[connection]!.groups[topic]!.isLive else { return }
         clients[connection]!.groups[topic]!.isLive = true
@@ -131,11 +131,11 @@ package struct GroupMemberships {
         return number
     }
 
-    /// Returns the cursor update to send to a member ahead of a message. The update moves the member's cursor past
-    /// earlier messages that went to other members.
+    /// Returns the cursor update to send to a member before the next message. With this update, the member's cursor
+    /// skips the earlier messages that went to other members.
     ///
-    /// - Parameter unseen: the offsets that were not reported to the member yet. Offsets after the message remain in
-    ///   `unseen`.
+    /// - Parameter unseen: the offsets that have not been reported to the member yet. After the call, it contains only
+    ///   offsets that come after the message.
     package mutating func takePassed(
         _ unseen: inout Cursor, before offset: UInt64, of partition: Partition, _ connection: ConnectionID,
         in topic: TopicName
@@ -178,8 +178,8 @@ package struct GroupMemberships {
         edit(connection) { $0.work.remove(number) }
     }
 
-    /// Forgets the unacknowledged messages whose dispatching node has since stopped or restarted. Another node
-    /// redelivers them.
+    /// Forgets the unacknowledged messages that came from a node that has since stopped or restarted. Another node
+    /// redelivers these messages.
     package mutating func forgetDeliveries(ofRunsExcept living: Set<Origin>) {
         for connection in clients.keys.sorted() {
             edit(connection) { [location] client in

@@ -3,8 +3,9 @@ import Model
 
 /// The progress of a group with acknowledgements, as stored in the topic `$groups`.
 ///
-/// Each node records which messages are settled in the partitions that it dispatches. It also merges the records of the
-/// other nodes, so a message that is settled on one node becomes settled on all.
+/// A message is *settled* once it has been acknowledged or abandoned. Each node records the settled messages of the
+/// partitions that it dispatches. It also merges the records of the other nodes, so a message that is settled on one
+/// node becomes settled on all.
 ///
 /// Records are stored as JSON, so that people can read them:
 /// `{"topic","group","user","generation","start","done","settled"}`. Cursors and ranges are in their compact text form.
@@ -44,7 +45,7 @@ package struct GroupRecord: Equatable {
     }
 
     /// Decodes a message of `$groups`. Returns nil if the payload is not a record, or if the group's topic cannot have
-    /// dead letters.
+    /// a dead-letter topic.
     init?(_ payload: [UInt8]) {
         guard let view = try? JSONView(parsing: payload), let name = view["topic"]?.string,
             let topic = try? TopicName(name), topic.deadLetters != nil, let group = view["group"]?.string,
@@ -99,12 +100,13 @@ package struct GroupRecord: Equatable {
             payload: payload, isAwaited: isAwaited)
     }
 
-    /// Merges another node's record of the same group. The result has the earlier start, and everything that either
-    /// record has settled.
+    /// Merges another node's record of the same group. The result has the earlier of the two starts. A message is
+    /// settled in the result if it is settled in either record.
     mutating func merge(_ other: GroupRecord) {
         var other = other
-        // If the starts differ, the record with the later start says nothing about the messages between them. Convert
-        // `done` to explicit ranges, so that the merge does not mark those messages as settled.
+        // `done` covers only the messages after a record's own start. If one record starts at offset 10 and the other
+        // at 20, the second record says nothing about offsets 11 to 20. Convert `done` to explicit ranges, so that the
+        // merge does not mark those offsets as settled.
         let differing = Set(start.offsets.keys).union(other.start.offsets.keys).filter { start[$0] != other.start[$0] }
         openDone(of: differing)
         other.openDone(of: differing)
@@ -139,10 +141,11 @@ package struct GroupRecord: Equatable {
         settled.keepLongest(Self.rangeLimit)
     }
 
-    /// Whether the group has not settled any message yet.
+    /// Whether no message of the group has been acknowledged or abandoned yet.
     var isUnused: Bool { settled.isEmpty && !done.offsets.contains { $0.value > start[$0.key] } }
 
-    /// The last offset of a partition that the group can skip. Messages up to it are settled or predate the group.
+    /// The last offset of a partition that the group can skip. Each message up to this offset was acknowledged, was
+    /// abandoned, or was published before the group started.
     func floor(of partition: Partition) -> UInt64 { max(start[partition], done[partition]) }
 
     /// Whether a message was acknowledged or abandoned, on any node.

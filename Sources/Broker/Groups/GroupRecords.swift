@@ -27,7 +27,7 @@ package struct GroupRecords {
     /// The earliest time of the next search for expired groups.
     private var nextSearchAt = MonotonicTime.zero
 
-    /// - Parameter origin: this node's current origin.
+    /// - Parameter origin: this node's id and current epoch.
     package init(settings: ShardSettings, origin: Origin) {
         self.settings = settings
         self.origin = origin
@@ -124,8 +124,8 @@ package struct GroupRecords {
         return time.milliseconds - group.spokenOfAt.milliseconds > lifetime(of: group.record, topics).milliseconds
     }
 
-    /// How long a group survives without a new record. Groups that have never settled a message get a shorter lifetime,
-    /// except those that the topic's owner created.
+    /// How long a group is kept if its record is not renewed. The lifetime is shorter for a group that has never
+    /// acknowledged or abandoned a message, unless the topic's owner created that group.
     private func lifetime(of record: GroupRecord, _ topics: Topics) -> Duration {
         let owner = topics[record.key.topic]?.definition.owner
         return record.isUnused && record.user != owner ? settings.unusedGroupMemory : settings.groupMemory
@@ -133,8 +133,8 @@ package struct GroupRecords {
 
     // MARK: Renewals
 
-    /// Whether a group's record must be renewed to keep the group from expiring on any node. Groups from older versions
-    /// have no user and never expire.
+    /// Whether a group's record must be renewed to keep the group from expiring on any node. Groups that were created
+    /// by older versions of Roost have no `user` and never expire.
     func needsRenewal(_ group: KnownGroup, at time: WallTime, _ topics: Topics) -> Bool {
         guard group.record.user != nil else { return false }
         let age = time.milliseconds - group.spokenOfAt.milliseconds
@@ -158,8 +158,8 @@ package struct GroupRecords {
         return true
     }
 
-    /// Returns the groups among `keys` whose records must be renewed now; empty if no check is due. A record needs
-    /// renewal if retention would otherwise drop it from `$groups`, or if its group would otherwise expire.
+    /// Returns the groups among `keys` whose records must be renewed now; empty if no check is due. A record is renewed
+    /// before retention drops it from `$groups`, and before its group expires.
     ///
     /// Groups that had no members for a long time are not renewed.
     package mutating func dueRenewals(

@@ -1,25 +1,27 @@
 import Model
 
-/// Decides which partitions this node dispatches. The node always dispatches the partitions that it writes itself. For
-/// groups with acknowledgements, it also takes over some partitions left behind by nodes that have stopped or
-/// restarted.
+/// Decides for which partitions this node dispatches messages to queue groups.
 ///
-/// One live node takes over each such partition. Nodes agree on the choice only if they agree on which nodes are alive.
-/// So they wait until the cluster has been stable for ``ShardSettings/takeoverDelay``. If nodes keep starting and
-/// stopping, the wait ends after ``ShardSettings/takeoverTimeout``.
+/// A node always dispatches the partitions that it writes itself. When a node stops or restarts, it leaves its
+/// partitions behind. For groups with acknowledgements, one live node takes over each of those partitions.
+///
+/// The nodes agree on who takes over only if they agree on which nodes are alive. So they wait until no node has
+/// started or stopped for ``ShardSettings/takeoverDelay``. If nodes keep starting and stopping, the wait ends after
+/// ``ShardSettings/takeoverTimeout``.
 package struct GroupShares {
     private let own: Origin
     private let delay: Duration
     private let timeout: Duration
     private let firstDelay: Duration
-    /// The origins of the live peers.
+    /// The id and current epoch of each live peer.
     private var living: Set<Origin> = []
     /// The origins that counted as alive when partitions were last assigned; nil before the first assignment.
     package private(set) var settled: Set<Origin>?
     /// For each origin in `settled` that is no longer alive, the time when it disappeared.
     private var wentAt: [Origin: MonotonicTime] = [:]
-    /// Origins that have appeared or reappeared since the last assignment. This node skips the messages of a live
-    /// origin, so it must reread those messages if it later takes over the origin's partitions.
+    /// The origins that have appeared or reappeared since partitions were last assigned. While an origin is alive, this
+    /// node skips its messages. If this node later takes over the origin's partitions, it must read the skipped
+    /// messages again.
     private var returned: Set<Origin> = []
     /// When ``reassign(at:)`` must be called.
     package private(set) var dueAt = MonotonicTime.distantFuture
@@ -42,7 +44,8 @@ package struct GroupShares {
 
     /// Whether this node dispatches a partition's messages.
     package func includes(_ partition: Partition, of key: GroupKey) -> Bool {
-        // A live origin dispatches its own messages, even if the last assignment did not know about it.
+        // A live node dispatches its own messages, even if it was not known to be alive when partitions were last
+        // assigned.
         partition.origin == own || !living.contains(partition.origin) && included(partition, of: key)
     }
 
@@ -57,7 +60,7 @@ package struct GroupShares {
         }
     }
 
-    /// Whether an origin counted as dead at the last assignment but has been seen alive since.
+    /// Whether an origin counted as dead when partitions were last assigned, but has been seen alive since.
     package func hasReturned(_ run: Origin) -> Bool { returned.contains(run) }
 
     /// Whether an origin is alive, or disappeared so recently that its partitions have not been reassigned yet.
@@ -93,8 +96,8 @@ package struct GroupShares {
         return before != settled || !returned.isEmpty ? returned : nil
     }
 
-    /// Returns the origins that disappeared less than `delay` ago. They still count as alive in this assignment. Also
-    /// schedules another assignment for `delay` after the earliest disappearance.
+    /// Returns the origins that disappeared less than `delay` ago. They still count as alive in this assignment of
+    /// partitions. Also schedules the next assignment for the time when the first of them has been gone for `delay`.
     private mutating func justGone(at now: MonotonicTime) -> [Origin] {
         wentAt = wentAt.filter { $0.value + delay > now }
         if let first = wentAt.values.min() {

@@ -1,6 +1,6 @@
 import Model
 
-/// All acknowledging groups in the cluster, as stored in `$groups`, with counts per topic and per user.
+/// All of the cluster's queue groups with acknowledgements, as stored in `$groups`, with counts per topic and per user.
 struct KnownGroups {
     private var groups: [GroupKey: KnownGroup] = [:]
     private var keysOfTopics: [TopicName: Set<GroupKey>] = [:]
@@ -40,8 +40,9 @@ struct KnownGroups {
         keys(of: topic).count { groups[$0]?.record.user == user }
     }
 
-    /// Whether there is room for a group created on another node. During a network partition, the nodes can together
-    /// exceed the configured limit, so a higher limit applies here.
+    /// Whether there is room for a group that another node has created. A higher limit applies here than to new groups.
+    /// During a network partition, each side creates groups on its own, so together they can exceed the configured
+    /// limit.
     func hasRoomForMerged(within settings: ShardSettings) -> Bool { count < Self.reserve * settings.groups }
 
     /// Why a user may not create another group in a topic; nil if the user may.
@@ -63,7 +64,7 @@ struct KnownGroups {
     /// the user created.
     ///
     /// An ordinary user can create at most half of the allowed groups, and so cannot exhaust the limit alone. Once the
-    /// limit is reached, only managers and users with very few groups can create more.
+    /// limit is reached, a user can create more groups only if `manages` is true, or if the user has very few groups.
     private static func hasRoom(_ limit: Int, all: Int, own: Int, _ manages: Bool) -> Bool {
         guard all < reserve * limit else { return false }
         if manages { return own < limit }

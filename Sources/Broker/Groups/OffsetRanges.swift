@@ -46,7 +46,7 @@ package struct OffsetRanges: Equatable {
             if next < hole { ranges.append(next..<hole) }
             next = hole.addingWithSaturation(1)
         }
-        // The highest UInt64 is never used as an offset, so a half-open range can hold all offsets.
+        // Adding 1 is safe, because `UInt64.max` is never used as an offset.
         let end = last.addingWithSaturation(1)
         if next < end { ranges.append(next..<end) }
         guard !ranges.isEmpty else { return }
@@ -132,7 +132,7 @@ extension OffsetRanges {
             for _ in 0..<count {
                 let (lower, isBeyond) = end.addingReportingOverflow(try reader.varint())
                 let (upper, isTooLong) = lower.addingReportingOverflow(try reader.varint())
-                // Offsets start at 1. Adjacent ranges must be merged.
+                // Offsets start at 1, and two ranges cannot be adjacent, because the encoder merges such ranges.
                 guard !isBeyond, !isTooLong, lower > end, upper > lower else { throw .invalid("ranges") }
                 sets[partition, default: RangeSet()].insert(contentsOf: lower..<upper)
                 end = upper

@@ -2,12 +2,12 @@ import Model
 
 /// Dispatches messages to the members of queue groups, for one event loop.
 ///
-/// The node on which a message was published gives it to one member of each group. The member can be connected to any
-/// node. If the publishing node dies, a living node takes over its remaining messages. On each node, one event loop is
-/// responsible for a group.
+/// A message is dispatched by the node on which it was published. That node gives the message to one member of each
+/// group. The member can be connected to any node. If the publishing node dies, a living node takes over its remaining
+/// messages. On each node, one event loop is responsible for a group.
 ///
-/// The topic `$groups` stores the progress of groups with acknowledgements. Other groups exist only while they have
-/// members.
+/// The topic `$groups` stores the progress of groups with acknowledgements. Groups without acknowledgements exist only
+/// while they have members.
 package struct QueueGroups {
     private let settings: ShardSettings
     private let location: ShardLocation
@@ -29,7 +29,7 @@ package struct QueueGroups {
     private var changed: Set<GroupKey> = []
     /// Messages that have used up their attempts and are not yet written to the dead-letter topic.
     private var deadLetters: [(key: GroupKey, work: GroupDispatcher.Work)] = []
-    /// Acknowledgements that did not reach the node that dispatched the message. They are sent again.
+    /// Acknowledgements to send again, because they did not reach the node that dispatched the message.
     private var untold: [(id: DeliveryID, session: String)] = []
     /// When the next round is due. A round does the scheduled work: takeovers, dead letters, progress records and
     /// retries.
@@ -353,7 +353,8 @@ package struct QueueGroups {
     private mutating func redeliver(
         _ work: GroupDispatcher.Work, of key: GroupKey, because trouble: String, _ turn: inout Turn
     ) {
-        // While this node was away, another node may have dispatched the message and received the acknowledgement.
+        // While this node was cut off from the cluster, another node may have dispatched the message and received the
+        // acknowledgement.
         guard key.acknowledges, !work.isHandedOver, !records.isSettled(work.offset, of: work.partition, key) else {
             return noteProgress(of: key, &turn)
         }
@@ -450,7 +451,7 @@ package struct QueueGroups {
 
     // MARK: Nodes that join and leave
 
-    /// Updates the origins of the live peers.
+    /// Updates the set of live peers. `runs` contains the id and current epoch of each.
     ///
     /// - Parameter hasOtherNews: whether the call was triggered by another change, such as reachability. If so, `runs`
     ///   may be unchanged.
@@ -458,7 +459,7 @@ package struct QueueGroups {
         if let time = shares.update(runs, hasOtherNews: hasOtherNews, at: turn.now.monotonic) { wake(at: time, &turn) }
     }
 
-    /// Whether partitions have been assigned at least once since startup.
+    /// Whether this node has decided, at least once since startup, which partitions it dispatches.
     package var hasSettledShares: Bool { shares.settled != nil }
 
     /// Updates which living nodes are unreachable.
@@ -474,7 +475,7 @@ package struct QueueGroups {
     /// restarted, and releases partitions that now belong to another node. Also resends lost acknowledgements.
     ///
     /// - Returns: the origins that count as alive; nil if nothing changed. Group members on this loop can still
-    ///   acknowledge messages from these origins.
+    ///   acknowledge the messages that these origins have dispatched.
     package mutating func takeOver(_ topics: inout Topics, _ turn: inout Turn) -> Set<Origin>? {
         let living = shares.dueAt <= turn.now.monotonic ? rebalance(&topics, &turn) : nil
         for (id, session) in untold {
@@ -494,7 +495,8 @@ package struct QueueGroups {
         guard let returned else { return nil }
         for key in given.keys.sorted() {
             let own = Set(partitions(of: key, topics).filter { shares.includes($0, of: key) })
-            // This node skipped the messages of origins that briefly reappeared, so it rereads their partitions.
+            // If a node that counted as dead reappeared for a short time, its messages were skipped here during that
+            // time. Read its partitions again.
             let stale = given[key]!.filter { returned.contains($0.origin) }
             dispatchers[key]!.handOver(given[key]!.subtracting(own).union(stale))
             rewind(key, own.subtracting(given[key]!.subtracting(stale)), &topics)
@@ -526,7 +528,8 @@ package struct QueueGroups {
 
     // MARK: Records
 
-    /// Handles a page of `$groups` during startup. New records do not wait for this read; they are merged on arrival.
+    /// Handles a page that was read from `$groups` during startup. Records that arrive while this read is running are
+    /// merged at once.
     package mutating func recordsPage(_ result: Result<TopicPage, Refusal>, _ topics: inout Topics, _ turn: inout Turn)
     {
         reader.endRead()
@@ -574,8 +577,8 @@ package struct QueueGroups {
         }
     }
 
-    /// Rewinds the dispatcher after a merged record has moved the group's start to an earlier offset. Messages that
-    /// were already enqueued are not enqueued again.
+    /// Rewinds the dispatcher. This is needed when a record from another node has moved the group's start to an earlier
+    /// offset. Messages that were already enqueued are not enqueued again.
     private mutating func goBack(
         _ key: GroupKey, _ partitions: Set<Partition>, from before: GroupRecord, _ topics: inout Topics
     ) {
@@ -655,8 +658,8 @@ package struct QueueGroups {
 
     // MARK: Creating and forgetting groups
 
-    /// Returns the record to write before a member joins a group with acknowledgements. Returns nil if the group exists
-    /// and its record needs no renewal.
+    /// Returns the record to write before a member joins a group with acknowledgements. Returns nil if there is nothing
+    /// to write, because the group exists and its record is recent enough.
     ///
     /// - Parameters:
     ///   - user: the user who creates the group, if it is new.

@@ -84,8 +84,11 @@ extension Shard {
     /// long, and a frame between nodes holds only 2 MiB.
     private static let contentLimit = 1_792 << 10
 
-    /// Writes the content in the same format as an event. If that is too large, writes it in base64. If that is also
-    /// too large, the dead letter only refers to the message by its partition and offset.
+    /// Writes the message's content into a dead letter, in the first of these forms that is small enough:
+    ///
+    /// 1. The same format as in an event.
+    /// 2. Base64.
+    /// 3. No content. The dead letter then only refers to the message by its partition and offset.
     private static func writeContent(of message: Message, to writer: inout JSONWriter) {
         let headers = message.headersJSON
         let room = contentLimit - (headers?.count ?? 0)

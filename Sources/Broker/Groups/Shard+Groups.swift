@@ -53,7 +53,7 @@ extension Shard {
 
     // MARK: Members
 
-    /// Returns the reason why a connection cannot be a member of a group.
+    /// Returns the reason why a connection cannot join a group; nil if it can.
     func groupRefusal(_ filter: TopicFilter, _ command: Command.Subscribe, _ sessionIndex: SessionIndex) -> Refusal? {
         guard let options = command.group else { return nil }
         guard let name = filter.exact else {
@@ -156,7 +156,8 @@ extension Shard {
         let (connection, name) = (work.connection, work.key.topic)
         guard let sessionIndex = sessions.index(of: connection), sessions[sessionIndex].name == work.session,
             !sessions[sessionIndex].isCongested, memberships.accepts(work), let message = work.item.record.message,
-            // This loop may still have an earlier topic with this name, because it has not processed the deletion yet.
+            // Compare the generations. If the topic was deleted and created again, this loop may still have the old
+            // topic.
             let topic = topics.index(of: name), topics[topic].definition.generation == message.generation
         else {
             let declined = PeerMessage.deliveryDeclined(work.id, from: work.session)

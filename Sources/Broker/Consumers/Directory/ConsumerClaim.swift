@@ -2,11 +2,11 @@ import Model
 
 /// One attempt to collect a consumer's newest record from all reachable nodes.
 ///
-/// A node makes a claim before it opens a consumer, and before it cleans up after a failed node. Every acknowledged
-/// write is stored on a majority of the nodes. So once a majority has answered, at least one of those nodes has the
-/// write.
+/// A node does this before it opens a consumer, and before it cleans up a consumer that a failed node has left behind.
+/// Every acknowledged write is stored on a majority of the nodes, and any two majorities overlap. So once a majority
+/// has answered, the answers include the last acknowledged write.
 struct ConsumerClaim {
-    /// The interval at which a claim retries the nodes that it has not been able to ask.
+    /// How often a claim tries again to ask the nodes that it could not reach.
     static let retry: Duration = .milliseconds(250)
     /// How long a claim waits for a node that appears reachable.
     private static let patience: Duration = .seconds(3)

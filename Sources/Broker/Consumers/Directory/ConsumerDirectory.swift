@@ -1,18 +1,19 @@
 import Model
 
-/// Decides who holds each consumer, stores the consumers' records, and publishes their wills. One event loop of each
-/// node runs the directory.
+/// Decides who holds each consumer, stores the consumers' records, and publishes their will messages. The *holder* of a
+/// consumer is the connection that has opened it. One event loop of each node runs the directory.
 ///
-/// To open a consumer, the directory asks all reachable nodes for its record (``ConsumerClaim``). If the consumer is
-/// open on one of these nodes, that node first takes it away from its current holder. The node then answers with the
-/// holder's final record.
+/// To open a consumer, the directory asks all reachable nodes for the consumer's record (``ConsumerClaim``). If the
+/// consumer is open on one of these nodes, that node first takes the consumer away from its holder. That node then
+/// answers with the final record.
 struct ConsumerDirectory {
     /// The event loop that runs the directory.
     static let loop = 0
     /// The minimum time for which the record of an ended consumer is kept.
     private static let endedGrace: Duration = .seconds(30)
-    /// A new holder raises the record's term by at least this much, and a cleanup raises it by only 1. So if both write
-    /// at the same time, the holder's record wins.
+    /// Each record has a term, and the record with the highest term wins. Opening a consumer raises the term by at
+    /// least this step, while a cleanup raises it by only 1. So if one node opens a consumer while another cleans it
+    /// up, the node that opens it wins.
     private static let termStep: UInt64 = 256
     /// How many inquiries can wait for one consumer. Further inquiries get an answer with `isTaken` set.
     private static let inquiryLimit = 64
@@ -58,7 +59,8 @@ struct ConsumerDirectory {
                 reviews.append(key, &turn)
                 continue
             }
-            // A node that could not reach this node has opened or closed the consumer.
+            // This node's holder is out of date if another node opened or closed the consumer while the two nodes could
+            // not reach each other.
             if isSuperseded(holder) { turn.send(.evicted(holder.address.id), to: holder.address) }
         }
     }
@@ -94,7 +96,8 @@ struct ConsumerDirectory {
         else { return }
         table.merge(row: row, value: message.payload)
         reviewChanges(&turn)
-        // Merging can write a row. The shard delivers it after the next round of reviews.
+        // Merging can cause this node to write a row. Schedule a round of reviews, because the shard delivers that row
+        // after the next round.
         reviews.wakeSoon(&turn)
     }
 
@@ -161,7 +164,8 @@ struct ConsumerDirectory {
 
     /// Handles the inquiry of another node.
     mutating func inquired(_ key: ConsumerKey, _ inquiry: ConsumerMessage.Inquiry, _ turn: inout Turn) {
-        // If the asking node has just started, it may not know that the consumer's node is alive.
+        // The other node may want to clean up a consumer that a live node still manages. This can happen if the other
+        // node has just started and does not know all live nodes yet.
         let isCaredFor = holders[key] != nil || table[key].map { peers.runs.contains($0.version.writer) } == true
         if claims[key]?.beats(inquiry) == true || (inquiry.opensAt == nil && isCaredFor)
             || inquiries[key, default: []].count >= Self.inquiryLimit
@@ -196,8 +200,8 @@ struct ConsumerDirectory {
         proceed(key, &turn)
     }
 
-    /// Answers the waiting inquiries and completes this node's claim, once no connection of this node holds the
-    /// consumer.
+    /// Answers the waiting inquiries about a consumer and completes this node's claim. This happens only when no
+    /// connection on this node holds the consumer any more.
     private mutating func proceed(_ key: ConsumerKey, _ turn: inout Turn) {
         guard loader.isFinished, holders[key] == nil else { return }
         for inquiry in inquiries.removeValue(forKey: key) ?? [] { answer(inquiry, about: key, isTaken: false, &turn) }
@@ -205,7 +209,8 @@ struct ConsumerDirectory {
         claim.add(table[key], from: ledger.origin)
         let hasMajority = claim.hasMajority(of: ledger.memberCount)
         let isStored = claim.newest.map { $0.status != .ended && $0.expiry > .zero } ?? false
-        // A consumer that neither reads nor stores a position can open on any side of a network partition.
+        // A majority is needed only to read or store a position. A consumer that does neither can be opened on either
+        // side of a network partition.
         let needsMajority = claim.request.map { $0.expiry > .zero || ($0.resumes && isStored) } ?? true
         guard hasMajority || !needsMajority else {
             guard claim.isOverdue(at: turn.now.monotonic) else { return }
@@ -294,8 +299,8 @@ struct ConsumerDirectory {
         }
         guard let record = table[key], let time = nextDeadline(of: record, at: now) else { return }
         let writer = record.version.writer
-        // Normally, the node that wrote the record cleans it up. If that node's run has ended, the live node with the
-        // lowest id does.
+        // Normally, the node that wrote the record cleans it up. If that node has stopped or restarted since then, the
+        // live node with the lowest id does the cleanup.
         guard writer == ledger.origin || peers.runs.allSatisfy({ $0 != writer && $0 >= ledger.origin }) else { return }
         guard time <= now else { return reviews.schedule(key, after: time - now, &turn) }
         if writer == ledger.origin { return cleanUp(record, &turn) }
@@ -332,7 +337,8 @@ struct ConsumerDirectory {
         }
     }
 
-    /// Releases a consumer, publishes its will if that is due, and ends the consumer if it has expired.
+    /// Releases a consumer, publishes its will message if the delay has passed, and ends the consumer if it has
+    /// expired.
     private func applyDeadlines(to record: inout ConsumerRecord, at now: WallTime) throws(Refusal) {
         record.release(at: now)
         let absence = max(.zero, now - record.since)

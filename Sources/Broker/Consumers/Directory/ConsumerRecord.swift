@@ -1,7 +1,8 @@
 import JSON
 import Model
 
-/// Identifies a consumer in the cluster. Names are compared as bytes, because names that only look equal are different.
+/// Identifies a consumer in the cluster. Names are compared as bytes, so that two Unicode spellings of the same text
+/// count as different names.
 package enum ConsumerKey: Hashable, Sendable {
     /// A consumer that one connection holds at a time.
     case exclusive(user: [UInt8], name: [UInt8])
@@ -66,7 +67,8 @@ package struct ConsumerRecord: Sendable {
 
 /// The part of a record that the consumer's holder provides.
 package struct ConsumerSnapshot: Sendable {
-    /// The groups that the consumer has subscribed to. They keep their messages while the consumer exists.
+    /// The groups that the consumer has subscribed to. These groups keep their messages for as long as the consumer
+    /// exists.
     var groups: [ConsumerKey] = []
     /// An encoded ``ConsumerProgress``; empty for a new consumer.
     var progress: [UInt8] = []
@@ -80,10 +82,10 @@ struct StoredWill: Sendable {
     /// The generation of the topic for which the permission was checked.
     let generation: UInt32
 
-    /// Publishes the will, unless its topic has been deleted. Throws if the node cannot write at the moment.
+    /// Publishes the will message, unless its topic has been deleted. Throws if the node cannot write at the moment.
     func publish(to ledger: any Ledger) throws(Refusal) {
         guard ledger.deletedGeneration(of: draft.topic) < generation else { return }
-        // The will is published even if there is no room to retain it.
+        // Publish the will message even if there is no room to store it as the retained message.
         if draft.isRetained { _ = ledger.retain(draft, generation: generation) }
         for case .failure(.unavailable(let reason)) in ledger.publish([draft]) { throw .unavailable(reason) }
     }

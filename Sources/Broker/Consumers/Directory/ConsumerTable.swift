@@ -2,9 +2,10 @@ import Model
 
 /// The records of all stored consumers, as merged from the table `$consumers`.
 ///
-/// Each node writes only its own rows, named `node/number`, and uses one row for each consumer. It clears the row when
-/// another node has written a newer record, and reuses it for another consumer. So nodes never compete for a row, and
-/// the table does not grow with the number of names that were ever used.
+/// Each node writes only its own rows, named `node/number`, and uses one row for each consumer. Two nodes therefore
+/// never write to the same row. A node clears its row once a peer has written a newer record for the same consumer. The
+/// cleared row is then reused for another consumer. This keeps the table from growing with every consumer name that was
+/// ever used.
 struct ConsumerTable {
     /// Records up to this size are always accepted for an existing consumer, so that it can still make progress.
     private static let smallRecord = 4_096
@@ -80,8 +81,9 @@ struct ConsumerTable {
 
     /// When this node can clear its row for a consumer; nil if there is no such row, or if the row is still needed.
     ///
-    /// The record of an ended consumer overrides older records, so it stays as long as another row holds an older
-    /// record. It also stays for at least `grace`, because an older record may still arrive from a peer.
+    /// The record of an ended consumer acts as a tombstone: it keeps older records from taking effect again. The
+    /// tombstone is needed as long as another row holds an older record. It is also kept for at least `grace`, because
+    /// an older record may still arrive from a peer.
     func clearingTime(of key: ConsumerKey, grace: Duration) -> WallTime? {
         guard let row = ownRow(of: key), let rows = records[key], let own = rows[row] else { return nil }
         if rows.values.contains(where: { $0.version > own.version }) { return WallTime(milliseconds: 0) }
@@ -118,10 +120,10 @@ struct ConsumerTable {
 
     // MARK: Merging
 
-    /// Applies the newest version of a row, which another node or an earlier run of this node has written.
+    /// Applies the newest version of a row. The version was written by another node, or by this node before a restart.
     mutating func merge(row: String, value: [UInt8]) {
-        // After a crash, a peer can send back a version of this node's row that never reached this node's disk. That
-        // version must not replace what this node has written since its restart.
+        // This node may have written a version of the row that reached a peer, but was lost here in a crash. If the
+        // peer sends that version back, it must not replace what this node has written since its restart.
         if let own = keysOfRows[row].flatMap({ records[$0]?[row] }), own.version.writer == ledger.origin {
             _ = write(own, to: row)
         } else {

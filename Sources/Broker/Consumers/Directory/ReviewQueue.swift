@@ -1,11 +1,11 @@
 import Model
 
-/// The consumers whose records the directory must look at, now or later. The work is spread over several turns, because
-/// a failed node can leave many consumers behind.
+/// The consumers whose records the directory must look at, now or later. The work is spread over several iterations of
+/// the event loop, because a failed node can leave many consumers behind.
 struct ReviewQueue {
     private static let reviewsPerTurn = 128
     private static let pause: Duration = .milliseconds(5)
-    /// While this many claims are running, each further takeover is postponed by a second.
+    /// While this many claims are running, no cleanup for a stopped node starts. The cleanup is tried again after 1 s.
     private static let claimLimit = 4_096
 
     private var due = ArrivalList<ConsumerKey>()
@@ -26,7 +26,7 @@ struct ReviewQueue {
         wake(at: later.next, &turn)
     }
 
-    /// Removes and returns the consumers to review in this turn.
+    /// Removes and returns the consumers to review now.
     mutating func takeDue(_ turn: inout Turn) -> [ConsumerKey] {
         for key in later.takeDue(at: turn.now.monotonic) { due.append(key) }
         let keys = Array(due.prefix(Self.reviewsPerTurn))
@@ -36,11 +36,12 @@ struct ReviewQueue {
         return keys
     }
 
-    /// Gives the nodes time to agree on who is alive.
+    /// Postpones the cleanup of consumers that stopped nodes have left behind. This gives the nodes time to agree on
+    /// which nodes are alive.
     mutating func postponeTakeovers(until time: MonotonicTime) { takeoversAt = max(takeoversAt, time) }
 
-    /// Whether this node may now clean up a consumer left behind by a node run that has ended. If not, schedules
-    /// another review.
+    /// Whether this node may now clean up a consumer whose node has stopped or restarted. If not, schedules another
+    /// review.
     mutating func allowsTakeover(of key: ConsumerKey, runningClaims: Int, _ turn: inout Turn) -> Bool {
         let delay = runningClaims < Self.claimLimit ? takeoversAt - turn.now.monotonic : .seconds(1)
         if delay > .zero { schedule(key, after: delay, &turn) }

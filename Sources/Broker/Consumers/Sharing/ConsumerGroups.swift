@@ -6,7 +6,8 @@ struct ConsumerGroups {
     private var groupsOfMembers: [String: ConsumerKey] = [:]
     /// The group of each member on this loop, and when it joined.
     private var announced: [PresenceKey: (group: ConsumerKey, since: WallTime)] = [:]
-    /// The members on this loop whose announcements have not come back yet. They already count towards the limit.
+    /// The members that have joined on this loop, but whose announcements this loop has not received back yet. They
+    /// already count towards the member limit.
     private var joining: [ConsumerKey: AnnouncementCounts<PresenceKey>] = [:]
     private(set) var counts = AnnouncementCounts<PresenceKey>()
 
@@ -68,7 +69,7 @@ struct ConsumerGroups {
 /// The consumers that share the messages of a filter.
 ///
 /// The event loop of the oldest member runs the group's *dispatcher*. The dispatcher is a stored consumer without a
-/// connection. So a group reads, saves its progress and moves between nodes like any other consumer.
+/// connection. It reads messages, saves its progress and moves between nodes like any other consumer.
 struct ConsumerGroup {
     private let key: ConsumerKey
     private var members: [String: SharingMember] = [:]
@@ -78,7 +79,7 @@ struct ConsumerGroup {
     private var paused = ArrivalList<String>()
     /// The dispatcher, if this loop runs it.
     private(set) var dispatcher: ConsumerID?
-    /// Whether the dispatcher on this loop has a replicated starting point.
+    /// Whether this loop runs the dispatcher, and the dispatcher's starting point has been replicated.
     private var isStarted = false
 
     private struct Load: Assignee {
@@ -126,7 +127,8 @@ struct ConsumerGroup {
         for member in members.values { turn.send(.admitted(member.address.id, group: key), to: member.address) }
     }
 
-    /// Forgets the dispatcher, and schedules a check that reopens it if this loop should still run it.
+    /// Forgets the dispatcher, and schedules a check. If this loop is then still responsible for the group, the check
+    /// opens the dispatcher again.
     mutating func dispatcherClosed(retryAfter delay: Duration, _ turn: inout Turn) {
         (dispatcher, isStarted) = (nil, false)
         for name in members.keys.sorted() { loads.edit(name) { $0.load = 0 } }
@@ -139,7 +141,8 @@ struct ConsumerGroup {
         avoiding nodes: Set<NodeID>, where isAllowed: (Principal) -> Bool
     ) -> (name: String, member: SharingMember)? {
         loads.avoid(nodes)
-        // The load balancer tries a limited number of members, and those may all lack the permission.
+        // The load balancer tries only a limited number of members. If none of them has permission for the topic,
+        // search all members.
         var tried = 0
         var name = loads.choose {
             tried += 1

@@ -47,7 +47,8 @@ extension Shard {
         let known = consumer.subscriptions.memberships[id]
         let key = known ?? PresenceKey(.sharingConsumer, in: .consumers, connection: "\(session)/\(turn.nextNumber())")
         consumer.subscriptions.setMembership(key, of: id)
-        // These limits were checked at `subscribe`, but a resume or a new token can exceed them.
+        // The limits were checked when the consumer subscribed. Check them again, because a consumer that resumes or
+        // gets a new token can exceed them.
         if !sharing.isAnnounced(key), let refusal = capacityRefusal(of: member) {
             if known == nil { notify(consumer, .refused(refusal), &turn) }
             return turn.schedule(.consumer(consumer.id, .rejoin), at: turn.now.monotonic + ConsumerLimits.rejoinDelay)
@@ -95,8 +96,8 @@ extension Shard {
         directory?.setHasMembers(sharing[key]?.count ?? 0 > 0, group: key, &turn)
         placeDispatcher(of: key, &turn)
         guard let dispatcher = sharing[key]?.dispatcher.flatMap({ consumers[$0] }) else { return }
-        // If the member has left, requeue its messages. Otherwise, requeue the messages that no member could take,
-        // because this member may be able to take them.
+        // If the member has left, requeue its messages. If it has joined or changed, requeue the messages that were set
+        // aside because no member could take them. This member may be able to take them.
         let holder = event.what == .left ? event.key.connection : nil
         for delivery in dispatcher.window.inFlight(where: { $0.member == holder }) {
             dispatcher.window.requeue(delivery.id.number)
@@ -129,7 +130,7 @@ extension Shard {
         }
     }
 
-    /// Returns a test for whether a group member may get a topic's messages.
+    /// Returns a closure that tells whether a group member may receive the topic's messages.
     func mayShare(_ topic: TopicIndex) -> (Principal) -> Bool {
         guard topics[topic].isShareable else { return { _ in false } }
         let (name, definition) = (topics[topic].name, readDefinition(of: topics[topic]))
@@ -156,7 +157,7 @@ extension Shard {
         return true
     }
 
-    /// Handles a message that a member has completed or could not take.
+    /// Handles a group member's report that it has completed a message, or that it could not accept the message.
     func returned(_ assignment: ConsumerMessage.Assignment, isCompleted: Bool, _ turn: inout Turn) {
         guard let dispatcher = consumers[assignment.dispatcher.id], dispatcher.address == assignment.dispatcher,
             dispatcher.window.contains(assignment.delivery)
