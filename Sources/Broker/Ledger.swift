@@ -1,12 +1,14 @@
 import Model
 
-/// The node's sequencer, as one shard sees it.
+/// The interface through which a shard uses the node's sequencer. The sequencer puts all records of the node in one
+/// order, and assigns offsets to new messages.
 ///
 /// In production, a lock protects the sequencer, which all event loops share. The simulator uses the same sequencer
 /// without the lock. Every record, from any loop or peer, goes to the mailboxes of all loops, ordered by local sequence
 /// number.
 package protocol Ledger: AnyObject {
-    /// This node's current origin. Only this process assigns offsets under it.
+    /// This node's current origin: its id and its epoch. Only this process assigns offsets in the partitions of this
+    /// origin.
     var origin: Origin { get }
 
     /// The number of cluster members, alive or not, including this node.
@@ -29,7 +31,7 @@ package protocol Ledger: AnyObject {
     /// Sequences the deletion of a topic.
     func destroyTopic(_ name: TopicName) -> Result<TopicWrite, Refusal>
 
-    /// Runs deferred work. Called at the end of an event loop turn, after its deliveries are sent.
+    /// Runs deferred work. Called at the end of an iteration of the event loop, after the loop has sent its deliveries.
     func endTurn()
 
     /// Removes and returns all records in this loop's mailbox, ordered by local sequence number.
@@ -37,8 +39,8 @@ package protocol Ledger: AnyObject {
 
     /// Removes and returns the first `count` records in this loop's mailbox, or all if there are fewer.
     ///
-    /// - Returns: the records, and whether more are left. If more are left, the caller must call again, because the
-    ///   loop is not woken until the mailbox has been emptied.
+    /// - Returns: the records, and whether more are left. If more are left, the caller must call this method again. New
+    ///   records wake the loop only after the mailbox has been emptied.
     func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool)
 
     /// In one atomic step, reads the topics' heads (their latest offsets) and drains this loop's mailbox.
@@ -80,8 +82,8 @@ package struct TopicCreation: Sendable {
     package let owner: String
     package let groups: [String]
     package let settings: TopicSettings
-    /// For a dead-letter topic, the topic that its messages come from; otherwise nil. Creation fails unless this
-    /// generation of the source still exists. The new topic's generation is never lower than the source's.
+    /// For a dead-letter topic, the topic that its messages come from; otherwise nil. The creation fails if the source
+    /// topic has been deleted in the meantime. The new topic's generation is never lower than the source's.
     package let source: TopicDefinition?
 
     package init(
@@ -109,7 +111,7 @@ package struct TopicCreation: Sendable {
 /// The result of creating, changing or deleting a topic.
 package struct TopicWrite: Sendable {
     package let definition: TopicDefinition
-    /// The local sequence number of the write. The write is `stored` when this number is durable.
+    /// The local sequence number of the write. The write is `stored` once the log has been synced up to this number.
     package let sequence: UInt64
 
     package init(definition: TopicDefinition, sequence: UInt64) {

@@ -10,8 +10,8 @@ package enum AccessAction: String, Sendable, CaseIterable {
     /// Receive messages as a member of a queue group, or answer a topic's requests. This takes work away from other
     /// consumers, so read access is not enough.
     ///
-    /// The permission mask must grant Read, plus the rights that ``write`` needs. A role must grant `read`, plus either
-    /// `consume` or `write`.
+    /// Two checks apply. The topic's permission mask must grant Read and the rights that ``write`` needs. The user's
+    /// roles must grant `read`, and either `consume` or `write`.
     case consume
     /// Create a topic. No permission mask applies, because the topic does not exist yet.
     case create
@@ -45,8 +45,8 @@ package struct Grant: Equatable, Sendable {
 /// An action must be allowed both by one of the user's roles and by the topic's permission mask. The mask has rights
 /// for the owner, for members of the topic's groups and for guests. The role `admin` passes both checks.
 ///
-/// The `topics` claim of a token restricts everybody who uses the token, even an admin. Its `manage` entries also cover
-/// `create`, and its `read` entries also cover `monitor`.
+/// The `topics` claim of a token restricts everybody who uses the token, even an admin. In that claim, `manage` also
+/// allows `create`, and `read` also allows `monitor`.
 ///
 /// Users with `monitor` can read `$audit`. Nobody can write to it.
 package struct AccessPolicy: Equatable, Sendable {
@@ -79,8 +79,9 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The first rule that matches the name of a new topic; nil if none matches.
     func rule(for name: TopicName) -> TopicRule? { topicRules.first { $0.filter.matches(name) } }
 
-    /// The owner and the permission mask that a missing topic will get from its rule; nil unless the rule sets both.
-    /// The result lets the node refuse a subscriber before the topic exists.
+    /// Predicts the definition of a topic that does not exist yet, from the matching topic rule. Returns nil unless the
+    /// rule sets both the owner and the permission mask. With this prediction, the node can refuse a subscriber before
+    /// the topic is created.
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         guard let rule = rule(for: name), let owner = rule.owner, let permission = rule.permission else { return nil }
         return TopicCreation(
@@ -138,8 +139,8 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// The refusal for an action on a topic that does not exist.
     ///
-    /// Only principals that may perform the action or create the topic learn that it is missing. All others get a
-    /// permission error, so they cannot probe which topics exist.
+    /// A principal is told that the topic is missing only if it may perform the action or may create the topic. All
+    /// others get a permission error, so they cannot probe which topics exist.
     package func refusalOfMissing(_ name: TopicName, _ action: AccessAction, for principal: Principal) -> Refusal {
         guard let refusal = self.refusal(of: action, on: name, nil, for: principal),
             self.refusal(of: .create, on: name, nil, for: principal) != nil
@@ -176,8 +177,9 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// The reason why a principal may not send a request to a topic's responders; nil if it may.
     ///
-    /// A request needs the same permission as publishing. For a system topic, no role is needed: the permission mask
-    /// and the token's claim decide. This is safe because only an admin can create such a topic.
+    /// A request needs the same permission as publishing. System topics are an exception: the user's roles are not
+    /// checked, only the permission mask and the token's `topics` claim. This is safe because only an admin can create
+    /// a system topic.
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {
@@ -213,8 +215,8 @@ package struct AccessPolicy: Equatable, Sendable {
     /// Whether an action is allowed on a topic. `isNamed` returns whether the roles (or the token's claim) list a given
     /// action for a given topic.
     ///
-    /// Users who can read or consume a topic can do the same with its dead letters. `consume` needs `read`, and also
-    /// `consume` or `write`.
+    /// Users who can read or consume a topic can do the same with its dead letters. To consume a topic, a user needs
+    /// `read`, and either `consume` or `write`.
     private static func holds(
         _ action: AccessAction, on name: TopicName, _ isNamed: (AccessAction, TopicName) -> Bool
     ) -> Bool {
@@ -283,8 +285,9 @@ extension TopicDefinition {
         }
     }
 
-    /// Whether ``Principal/delegatedRights`` can allow the action. A principal with delegated rights always counts as a
-    /// guest, because its name comes from another application and may equal the owner's name.
+    /// Whether ``Principal/delegatedRights`` can allow the action. In the permission mask, a principal with delegated
+    /// rights always counts as a guest and never as the owner. Its user name comes from another application, so a match
+    /// with the owner's name proves nothing.
     fileprivate func allowsDelegated(_ action: AccessAction) -> Bool {
         let needed: PermissionMask.Rights = action == .read ? .read : .execute
         return kind == .stream && settings.permission.guest.contains(needed)

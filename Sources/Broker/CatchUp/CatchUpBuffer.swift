@@ -1,8 +1,8 @@
 import DequeModule
 import Model
 
-/// The most recent messages of a topic. The log is always a little behind the live stream, so a subscriber that catches
-/// up gets its last messages from here.
+/// The most recent messages of a topic. The log is always a little behind the live stream. A subscriber that catches up
+/// therefore reads the log first, and then takes the remaining messages from this buffer.
 ///
 /// The buffer is empty unless a session or a queue group reads the topic from the log.
 package struct CatchUpBuffer {

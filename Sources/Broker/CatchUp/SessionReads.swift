@@ -1,12 +1,13 @@
 import DequeModule
 
-/// The reads of one session. Only a few run at a time, so that one client cannot monopolize the log.
+/// The log reads of one session. Only a few of them run at a time, so that one client cannot monopolize the log.
 ///
 /// The queue is bounded: it has at most one job per subscribed topic, and one per pending request.
 package struct SessionReads<Job> {
     private var waiting = Deque<Job>()
     private var runningCount = 0
-    /// The number of topic names scanned for list requests since this session last yielded to other sessions.
+    /// How many topic names this session's list-topics requests have scanned since the session last paused to let other
+    /// sessions run.
     package private(set) var namesChecked = 0
 
     package init() {}

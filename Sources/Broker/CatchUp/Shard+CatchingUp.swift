@@ -8,8 +8,8 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else { return }
         sessions[sessionIndex].isCongested = true
-        // An HTTP request reports congestion only to fetch a result chunk by chunk, so it is not counted as a slow
-        // consumer.
+        // An HTTP request is not counted as a slow consumer. It reports congestion only so that it gets its result one
+        // chunk at a time.
         if sessions[sessionIndex].dialect != Session.requestDialect { counters[.congestions] += 1 }
         for topic in sessions[sessionIndex].feeds.keys.sorted() {
             let heads = topics[topic].heads
@@ -40,7 +40,7 @@ extension Shard {
         if !tracing.traces.isEmpty { resumeTrace(of: connection, &turn) }
     }
 
-    /// The answer to a `.read` effect.
+    /// Handles the result of a `.read` effect: a page of messages from the log.
     package func page(
         _ id: ReadID, _ result: Result<TopicPage, Refusal>, at now: Now,
         into effects: inout [ShardEffect]
@@ -108,8 +108,8 @@ extension Shard {
         }
     }
 
-    /// Advances an idle reader. If the reader has caught up, it joins the live stream. Otherwise, it reads the next
-    /// page.
+    /// Continues the catch-up of a reader that has no read in progress. If the reader has caught up, it joins the live
+    /// stream. Otherwise, it reads the next page.
     func continueCatchUp(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let reading = reader(sessionIndex, topic), reading.read == nil, !reading.isQueued, !reading.isHeld,
             !sessions[sessionIndex].isCongested

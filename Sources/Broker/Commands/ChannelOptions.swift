@@ -4,7 +4,7 @@ import Model
 /// exact topic name.
 package struct ChannelOptions: Sendable {
     package var missingTopic = MissingTopic.refuse
-    /// Rights that the session has on the topic while the subscription lasts. See ``Principal/grants``.
+    /// Rights that the session has on the topic for as long as the subscription exists. See ``Principal/grants``.
     ///
     /// The protocol must first verify that the client may have these rights, for example by checking a signature.
     package var grant: TopicRights = []
@@ -57,7 +57,8 @@ package struct MemberIdentity: Equatable, Sendable {
     }
 }
 
-/// Whether a subscription is included in its topic's cluster-wide subscription count, and which updates it receives.
+/// Options for a topic's cluster-wide count of subscriptions: whether this subscription is counted, and which updates
+/// it receives.
 package struct OccupancyOptions: OptionSet, Sendable {
     package let rawValue: UInt8
 
@@ -68,8 +69,8 @@ package struct OccupancyOptions: OptionSet, Sendable {
     /// Whenever the number of `counted` subscriptions changes, the subscriber gets the new number as
     /// ``Notice/presenceCount(_:_:)``.
     package static let observesCount = OccupancyOptions(rawValue: 2)
-    /// The subscriber gets ``Notice/presence(_:)`` only when a user's first connection joins or last connection leaves.
-    /// It gets these events, and the list of members, even if the topic has more members than
-    /// ``ShardSettings/listedMembers``.
+    /// The subscriber gets ``Notice/presence(_:)`` only when the first connection of a user joins, or when the last
+    /// connection of a user leaves. The subscriber gets these events and the list of members even if the topic has more
+    /// members than ``ShardSettings/listedMembers``.
     package static let observesUsers = OccupancyOptions(rawValue: 4)
 }

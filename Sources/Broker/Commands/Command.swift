@@ -34,9 +34,10 @@ package enum Command: Sendable {
     /// Replaces the session's principal with one that the protocol has verified itself. Takes effect before the next
     /// request. Answered by ``Reply/authenticated(_:)``.
     indirect case assume(Principal)
-    /// Replaces the list of topics that the session watches. The session gets each topic's number of counted
-    /// subscriptions as ``Notice/presenceCount(_:_:)``: once now, and again whenever the topic becomes occupied or
-    /// vacant. Answered by ``Reply/pong`` after the first reports.
+    /// Replaces the list of topics that the session watches. For each topic, the session gets the number of
+    /// subscriptions that have the option ``OccupancyOptions/counted``, as ``Notice/presenceCount(_:_:)``. The number
+    /// is sent once now, and again whenever it changes from 0 or to 0. Answered by ``Reply/pong`` after the initial
+    /// numbers.
     ///
     /// No permission is checked, so the protocol must first verify that the client may watch these topics.
     case watchOccupancy([TopicName])
@@ -47,8 +48,8 @@ package enum Command: Sendable {
     /// Reports that the user started or stopped typing in a topic. `state` is shown to the others: one JSON value, or
     /// empty for none.
     indirect case typing(TopicName, isTyping: Bool, state: [UInt8])
-    /// Sends a request to one of a topic's responders. Answered by one ``Reply/requested(_:)`` for each reply from the
-    /// responder, then by a final one that marks the end.
+    /// Sends a request to one of a topic's responders. The client gets one ``Reply/requested(_:)`` for each reply from
+    /// the responder, and one more that marks the end.
     indirect case request(Ask)
     /// Replies to a request that this connection received.
     indirect case reply(RequestReply)
@@ -68,8 +69,8 @@ package enum Command: Sendable {
     case ping
     /// Closes the connection with a WebSocket close code, because the client has finished or violated its protocol.
     case close(code: UInt16, reason: String)
-    /// A request that the protocol found invalid. It is refused in sequence with the other requests, so that replies
-    /// stay in order.
+    /// A request that the protocol has found to be invalid. It is queued with the other requests and then refused, so
+    /// that the replies stay in order.
     case refuse(Refusal)
 
     /// A subscription to one or more topics. Each filter gets its own reply.
@@ -166,8 +167,8 @@ package enum Command: Sendable {
         package var key: String?
         package var messageID: String?
         package var acknowledgement: Acknowledgement
-        /// Whether a memory topic treats the acknowledgement levels `stored` and `replicated` as `accepted`. If false,
-        /// it refuses a publish that asks for either level.
+        /// Decides what happens if the publisher asks for `stored` or `replicated`, but the topic is a memory topic. If
+        /// true, the publish is acknowledged as `accepted`. If false, it is refused.
         package var acceptsMemoryTopic = false
         package var timeToLive: Duration?
         /// If set, a missing topic is created with these settings, provided that the session may create it.
@@ -240,7 +241,7 @@ package enum Command: Sendable {
         package var subject: TraceSubject
         /// Whether to trace messages from now on. If false, the reply only describes the subscribers of the topic.
         package var follows: Bool
-        /// The principal used to check the traced user's permissions when that user is not connected; nil if unknown.
+        /// The principal whose permissions are checked if the traced user is not connected; nil if unknown.
         package var absentee: Principal?
 
         package init(_ subject: TraceSubject, follows: Bool = true, absentee: Principal? = nil) {

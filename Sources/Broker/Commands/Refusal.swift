@@ -17,8 +17,8 @@ package enum Refusal: Error, Equatable, Sendable {
     case notATable(TopicName)
     /// The feature is not implemented, or not available for this kind of topic. The text says which case applies.
     case notSupported(String)
-    /// The cursor contains partitions that this node has already forgotten. So the node cannot tell which messages the
-    /// client missed.
+    /// The cursor contains partitions that are so old that this node has forgotten them. Without them, the node cannot
+    /// tell which messages the client missed.
     case cursorTooOld(TopicName, [Partition])
     /// The message did not reach the requested acknowledgement level in time. It may or may not be stored. A retry with
     /// the same messageId is safe.

@@ -131,7 +131,7 @@ package enum Notice: Sendable {
     case cursor(TopicName, Cursor)
     /// An active subscription has ended, because its topic was deleted or the user may no longer read it.
     case subscriptionEnded(TopicName, Refusal)
-    /// A member of a topic joined, left or changed its state.
+    /// A connection joined a topic's presence list, left it, or changed its state.
     indirect case presence(PresenceEvent)
     /// The number of topic members. Large topics send this instead of individual presence events.
     case presenceCount(TopicName, Int)

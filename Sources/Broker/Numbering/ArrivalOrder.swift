@@ -20,9 +20,9 @@ package struct ArrivalOrder: Equatable, Sendable {
     private struct Step: Equatable {
         let partition: Partition
         var last: UInt64
-        /// Whether this step fills a gap between two reports, during which several partitions received messages. If so,
-        /// its messages are known to have arrived, but their order relative to the messages of neighboring unordered
-        /// steps is unknown.
+        /// Whether the position of this step in the order is uncertain. This happens if a report was lost, and several
+        /// partitions received messages in the time that the report covered. It is then known which messages arrived,
+        /// but not in which order.
         let isUnordered: Bool
     }
 
@@ -53,7 +53,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         } else {
             steps.append(step)
         }
-        // `start` must remain a state that the node really had, so unordered steps are dropped together.
+        // Drop consecutive unordered steps together. Otherwise, `start` could become a combination of offsets that the
+        // node never had.
         var isInsideUnordered = false
         while steps.count > Self.stepLimit || isInsideUnordered, let first = steps.popFirst() {
             start.advance(first.partition, to: first.last)

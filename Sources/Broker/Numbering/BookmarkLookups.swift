@@ -3,8 +3,8 @@ import Model
 /// The reads that are waiting for a bookmark to be converted to a cursor. The bookmark was issued by another node, or
 /// by this node before a restart.
 ///
-/// A lookup first asks this node. If that gives no exact answer, it asks all other nodes and uses the cursor that
-/// covers the most messages.
+/// A lookup first asks this node. If this node has no exact answer, the lookup asks all other nodes. From their
+/// answers, it takes the cursor that covers the most messages.
 struct BookmarkLookups {
     private var lookups: [UInt64: Lookup] = [:]
 

@@ -24,7 +24,7 @@ struct OrderReports {
         reported.insert(topic.name)
     }
 
-    /// Records a message. The topic's heads must not include it yet.
+    /// Records a message. Call this before the topic's latest offsets (`heads`) are advanced to include the message.
     mutating func append(_ partition: Partition, _ offset: UInt64, to topic: TopicState, _ turn: inout Turn) {
         begin(topic, &turn)
         unsent[topic.name]?.order.append(partition, through: offset)
@@ -58,8 +58,9 @@ struct OrderReports {
 
 /// The arrival orders that other nodes have reported. The first event loop of each node keeps them.
 ///
-/// The orders are kept in two tables, and reports go into the newer one. When that table is full or too old, it
-/// replaces the older table. So an order that is no longer reported is eventually dropped.
+/// The orders are kept in two tables, `newer` and `older`. New reports go into `newer`. When `newer` is full or too
+/// old, `older` is discarded and `newer` takes its place. In this way, an order that is no longer reported is
+/// eventually dropped.
 struct PeerOrders {
     /// The orders of each topic and node, by event loop.
     private var newer: [Key: [Int: ArrivalOrder]] = [:]

@@ -1,7 +1,7 @@
 /// Counts presence entries, in total and for each user.
 ///
-/// Each entry has a holder, such as a connection. A holder can switch to a different user. All its entries count
-/// towards the user who added its most recent entry.
+/// Each entry belongs to a holder, such as a connection. A connection can log in as a different user. When it then adds
+/// an entry, all of its entries move to the count of the new user.
 struct AnnouncementCounts<Holder: Hashable> {
     private(set) var total = 0
     private var holders: [Holder: (user: String, count: Int)] = [:]

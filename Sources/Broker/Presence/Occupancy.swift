@@ -1,7 +1,7 @@
 import Model
 
-/// Tracks how many counted subscriptions each topic has in the cluster. Also notifies this event loop's connections if
-/// they observe a topic's count or its users. See ``OccupancyOptions``.
+/// Counts each topic's subscriptions across the cluster. Only subscriptions with the option `counted` are included.
+/// Also notifies this event loop's connections if they observe a topic's count or its users. See ``OccupancyOptions``.
 ///
 /// A loop announces only one presence entry per topic, even if many of its connections subscribe to the topic.
 package struct Occupancy {
@@ -24,7 +24,7 @@ package struct Occupancy {
     /// The topics whose count is reported after a delay.
     private var delayed: Set<TopicName> = []
     private var userObservers: [TopicName: ConnectionList] = [:]
-    /// The connections to notify when a topic becomes occupied or vacant.
+    /// The connections to notify when a topic gets its first counted subscription, or loses its last.
     private var watchers: [TopicName: ConnectionList] = [:]
     private var watched: [ConnectionID: [TopicName]] = [:]
 
@@ -38,7 +38,8 @@ package struct Occupancy {
         // clients can subscribe.
         let limit = Self.entriesPerNode / location.loops / (name.isSystem ? 1 : 2)
         guard options.contains(.counted), ownCounts[name] == nil, ownCounts.count >= limit else { return nil }
-        // Subscribers of ordinary topics can be anonymous, so the reserve is shared by address.
+        // Clients with few subscriptions may exceed the limit a little. Subscribers of ordinary topics can be
+        // anonymous, so their subscriptions are counted by IP address instead of by user.
         let extra = name.isSystem ? 0 : reserve(beyond: limit, forUserWith: countsOfAddresses[address, default: 0])
         return ownCounts.count < limit + extra ? nil : .presenceLimit(limit)
     }

@@ -1,10 +1,11 @@
 import Model
 
-/// Tracks which of an event loop's connections are present or typing in a topic, and which observe these events.
+/// Tracks which of an event loop's connections are present or typing in a topic, and which connections observe these
+/// events.
 ///
 /// A topic member is a connection that has subscribed with presence. The loop does not notify observers about its own
-/// members directly. It announces each change and waits for the announcement to come back, so that all loops see the
-/// events in the same order.
+/// members directly. It announces each change to all loops, including itself, and notifies the observers when it
+/// receives the announcement. In this way, all loops see the events in the same order.
 package struct Presence {
     /// How often a connection can start typing. Each start and each stop goes to all observers.
     private static let typingRate = (burst: 50, perSecond: 10)
@@ -116,7 +117,7 @@ package struct Presence {
                 "\"state\" has \(state.count) bytes; it may have at most \(settings.presenceStateBytes)")
             return turn.refuse(refusal, participant.connection, reference)
         }
-        // The first state is part of joining.
+        // Setting the first state counts as part of joining, so the rate limit does not apply to it.
         let isFirst = entry.state.isEmpty && !state.isEmpty
         guard isFirst || rates.charge(participant, in: name, at: turn.now.monotonic) else {
             return turn.refuse(.rateLimited, participant.connection, reference)
@@ -125,7 +126,8 @@ package struct Presence {
         turn.answer(.presenceSet(name), participant.connection, reference)
     }
 
-    /// Counts a switch to another user as one change in each of the member's topics. Returns false at a rate limit.
+    /// Applies the rate limit when a connection logs in as another user. The switch counts as one change in each topic
+    /// in which the connection is present. Returns false if a limit is reached.
     mutating func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
         let names = members[participant.connection]?.keys.sorted() ?? []
         return names.allSatisfy { rates.charge(participant, in: $0, at: now) }

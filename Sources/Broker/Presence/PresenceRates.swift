@@ -2,8 +2,9 @@ import Model
 
 /// Limits how often a client changes its presence, because each change goes to all observers on all nodes.
 ///
-/// A change is leaving a topic, replacing a state, or switching to another user. Joining and closing do not count, so
-/// that many connections of one user can reconnect together. A client at a limit can still leave, but cannot join.
+/// Three actions count as a change: leaving a topic, replacing a state, and switching to another user. Joining a topic
+/// and closing the connection do not count, so that many connections of one user can reconnect at the same time.
+/// However, a client that has reached a limit cannot join a topic. It can still leave.
 struct PresenceRates {
     /// The maximum number of changes per second that a client makes in one topic.
     private static let topicLimit = 100

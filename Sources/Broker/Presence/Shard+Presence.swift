@@ -1,7 +1,8 @@
 import Model
 
 extension Shard {
-    /// Returns the reason why a subscription that other clients can see may not become live now.
+    /// Checks the presence limits for a subscription that other clients can see, just before it becomes active. Returns
+    /// nil if the subscription is allowed.
     func joinRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex, at now: MonotonicTime) -> Refusal? {
         guard task.presence == .member || task.channel.occupancy.contains(.counted), let name = task.filter.exact
         else { return nil }
@@ -97,7 +98,7 @@ extension Shard {
         turn.emit(.presence(id, name, limit: limit))
     }
 
-    /// The answer to a `.presence` effect.
+    /// Handles the result of a `.presence` effect: the list of who is present in a topic.
     package func presenceListed(
         _ id: ReadID, _ result: Result<PresenceList, Refusal>, into effects: inout [ShardEffect]
     ) {

@@ -9,9 +9,11 @@ package struct FieldCatalog: Sendable {
     /// The maximum number of paths in the catalog. Beyond this limit, the catalog is incomplete, so queries may also
     /// use names that it does not contain.
     private static let nodeLimit = 4_000
-    /// The maximum total size of the keys in one path, in bytes. It bounds memory use, because each field name repeats
-    /// the keys of its parents. `streamSafe` never alters keys this short, so they still match the keys in the
-    /// messages.
+    /// The maximum total size of the keys in one path, in bytes. The limit bounds memory use, because each field name
+    /// repeats the keys of its parents.
+    ///
+    /// It also ensures that the stored keys equal the keys in the messages, because `streamSafe` changes only longer
+    /// texts.
     private static let pathLimit = 256
 
     /// What was found at one path.
@@ -23,7 +25,7 @@ package struct FieldCatalog: Sendable {
         var members: [String: Int] = [:]
         /// The object's members, keyed by lowercase name.
         var folded: [String: [Int]] = [:]
-        /// The distinct numbers of dot-separated parts in the object's keys. For the keys `a` and `b.c`, this is {1,
+        /// How many dot-separated parts the object's keys have. For example, the keys `a` and `b.c` give the set {1,
         /// 2}.
         var levelCounts: Set<Int> = []
         /// The node shared by all elements, if the value was an array.
@@ -31,7 +33,8 @@ package struct FieldCatalog: Sendable {
         var isField = false
         /// The type of the values, ignoring nulls.
         var type: ValueType?
-        /// Whether this path may have nested fields that are unknown, because its value was null or too deep to search.
+        /// Whether this path may have nested fields that the catalog does not know. This is the case if the value was
+        /// null, or was nested too deeply to be searched.
         var isOpen = false
 
         /// Whether a query may use any name below this path, because the structure of the value is unknown.

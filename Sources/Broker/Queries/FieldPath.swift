@@ -6,7 +6,8 @@ package struct FieldPath: Hashable, Sendable {
         /// The member with exactly this key.
         case member(String)
         /// A step that matches loosely. It is used for names that have not appeared in any message yet. In an object,
-        /// it selects this key, falling back to a case-insensitive match. In an array, the text is read as an index.
+        /// the step selects this key, or else a key that differs only in case. In an array, the text is read as an
+        /// index.
         case likeMember(String)
         /// An element, counted from 0.
         case element(Int)

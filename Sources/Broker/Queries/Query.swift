@@ -6,8 +6,8 @@ import Model
 /// The answer is one or more ``Reply/rows(_:)`` with the same reference. The last reply has an `end`. If the query
 /// fails, the last reply is a refusal instead, even if some rows were already sent.
 ///
-/// The next chunk is only produced when the connection has room for it. So a client that does not read uses no extra
-/// memory. ``Command/cancelQuery(_:)`` ends the query early.
+/// The next chunk is only produced when the connection has room for it. If a client stops reading, the result does not
+/// pile up in the node's memory. ``Command/cancelQuery(_:)`` ends the query early.
 package struct Query: Sendable {
     /// One `SELECT` in SQLite's dialect, as the client wrote it. It may end with a `;`.
     package var sql: String

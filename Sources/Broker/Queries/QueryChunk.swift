@@ -28,8 +28,9 @@ package struct QueryColumn: Sendable, Equatable {
     package let name: String
     /// The special meaning of the column, for protocols that show it differently.
     package let role: Role
-    /// Field names that earlier message columns already use. When a row is flattened into one object, any field of this
-    /// column that has one of these names must be renamed.
+    /// The field names that earlier columns have already used. Only columns that hold a whole message add such names.
+    /// When a row is flattened into one object, the fields of this column must be renamed if their names are in this
+    /// set.
     package let taken: Set<String>
 
     package enum Role: Sendable {

@@ -1,7 +1,8 @@
 /// Checks the formats of `printf()` and `format()`.
 ///
-/// For `%.900000000c`, SQLite repeats a character 900 million times. It cannot be interrupted, and does not stop at its
-/// length limit. So a precision on `%c` is refused, and the format must be a literal that can be checked here.
+/// For `%.900000000c`, SQLite repeats a character 900 million times. This work cannot be interrupted, and SQLite's
+/// length limit does not stop it. So `%c` with a precision is refused. To make this check possible, the format must be
+/// a string literal.
 enum SQLFormats {
     private static let functions: Set<String> = ["PRINTF", "FORMAT"]
     /// The characters that can appear between `%` and the conversion letter.

@@ -1,7 +1,9 @@
 /// A parsed `SELECT`: the topics that it reads, and the fields that it uses.
 ///
-/// SQLite must be told the columns of each table in advance, so this type resolves the names first. SQLite would also
-/// read the path `Position.Latitude` as a column of a table `Position`, so ``text(adding:)`` quotes dotted paths.
+/// SQLite must be told the columns of each table in advance, so this type resolves the names first.
+///
+/// A path with dots needs quotes, which ``text(adding:)`` adds. Without them, SQLite would read `Position.Latitude` as
+/// the column `Latitude` of a table `Position`.
 package struct SQLStatement: Sendable {
     /// A table in a `FROM`.
     package struct Table: Sendable, Equatable {
@@ -43,7 +45,7 @@ package struct SQLStatement: Sendable {
     let columnsEnd: Int
     private let sql: [UInt8]
 
-    /// Columns that a `*` can contain and that can also be named explicitly.
+    /// The columns that are part of `*`, and that a query can also select by name.
     package static let facets: Set<String> = ["_key", "_value"]
 
     /// The internal column name for `_key` or `_value` when a query selects it next to `*`, as in `SELECT *, _key`. It

@@ -2,7 +2,7 @@ import Model
 
 /// The location of a shard in the cluster.
 package struct ShardLocation: Hashable, Sendable {
-    /// This node's current origin.
+    /// This node's id and current epoch.
     package let origin: Origin
     /// The number of the shard's event loop, starting at 0.
     package let loop: Int
@@ -28,7 +28,8 @@ package struct ConnectionAddress: Hashable, Sendable {
     /// The number of the connection's event loop on its node.
     package let loop: Int
     package let connection: ConnectionID
-    /// The id of the connection's session. It is unique, so it tells apart connections that reuse the same number.
+    /// The id of the connection's session. A connection's number can be reused by a later connection, but the session
+    /// id is unique.
     package let session: String
 
     package init(node: NodeID, loop: Int, connection: ConnectionID, session: String) {

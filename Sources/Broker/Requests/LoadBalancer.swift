@@ -9,8 +9,8 @@ protocol Assignee {
     var isResting: Bool { get }
 }
 
-/// A pool of connections, called members, that share a queue group's messages or a topic's requests. The pool can look
-/// up a member by session, or pick the least loaded one.
+/// A pool of connections that share a queue group's messages or a topic's requests. The connections are called members.
+/// The pool can look up a member by session, or pick the least loaded one.
 struct LoadBalancer<Member: Assignee> {
     private var members: [String: Member] = [:]
     private var near = Ranks()

@@ -31,7 +31,8 @@ package enum PeerMessage: Sendable {
     /// Asks every event loop of a node to count its clients.
     case census(RequestID)
     case counted(CensusReport)
-    /// Reports the fingerprints of webhook events that no other node needs to send.
+    /// Reports which webhook events are done, so that no other node sends them. The values are the events'
+    /// fingerprints.
     case webhooksDone([UInt64])
     /// Asks an event loop to report events for a trace.
     case trace(TraceOrder)
@@ -81,7 +82,7 @@ package enum PeerMessage: Sendable {
 
 /// Identifies a pending request. The requester's event loop assigns the number.
 package struct RequestID: Hashable, Sendable {
-    /// The origin of the requester's node.
+    /// The id and epoch of the requester's node.
     package let origin: Origin
     package let loop: Int
     package let number: UInt64

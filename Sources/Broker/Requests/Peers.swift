@@ -2,11 +2,11 @@ import Model
 
 /// What an event loop knows about the other nodes.
 package struct Peers {
-    /// The origins of the live nodes.
+    /// The id and current epoch of each live node.
     package private(set) var runs: Set<Origin> = []
     /// Living nodes that cannot be reached. Their clients get no requests or group messages.
     private(set) var unreachable = UnreachableNodes()
-    /// Ended runs from which no more messages are expected.
+    /// The earlier runs of nodes that have since stopped or restarted, and from which no more messages are expected.
     package private(set) var ended = EndedRuns()
     /// When each node went down or became unreachable. Omits nodes that this node has never reached.
     private(set) var lostSince: [NodeID: WallTime] = [:]

@@ -1,7 +1,7 @@
 /// Limits the number and size of one event loop's pending requests.
 ///
-/// A single user can use up a limit, which would block all other users. So there is a reserve: a user who holds at most
-/// 5% of each limit can still send requests, until the total reaches twice the limit.
+/// A single user can use up a limit, which would block all other users. To prevent this, users whose own requests take
+/// up at most 5% of each limit may exceed the limits. They can send requests until the total reaches twice the limit.
 struct RequestQuota {
     private struct Usage {
         var count = 0

@@ -77,8 +77,9 @@ package struct RequestRouter {
         sessions[sessionIndex].deferReply()
         turn.expire(.request(number), at: deadline)
         guard responders[command.topic] == nil else { return assign(number, avoiding: peers, &sessions, &turn) }
-        // A responder may have just subscribed, and its announcement may still be in this loop's queue: a loop reads
-        // its sockets before its queue. So pass the request through that queue once before letting it fail.
+        // No responder is known, but do not fail the request yet. A responder may have just subscribed, and its
+        // announcement may still be waiting in this loop's queue, because a loop reads its sockets first. Send a
+        // message through the same queue, and look for a responder again when that message arrives.
         let id = RequestID(origin: location.origin, loop: location.loop, number: number)
         turn.emit(.peerMessage(.unanswered(id, .absent, from: ""), to: location.origin.node, loop: location.loop))
     }
@@ -381,8 +382,8 @@ package struct RequestRouter {
             return [.reply(id, payload: command.payload, isLast: command.isLast, from: session)]
         }
         let failed = PeerMessage.failed(id, failure, from: session)
-        // Also send `unanswered` to a peer, because older versions do not understand `failed`. Newer versions end the
-        // request on `failed` and ignore the second message.
+        // If the requester is on another node, also send `unanswered`, because older versions of Roost do not
+        // understand `failed`. Newer versions end the request on `failed` and ignore the second message.
         return id.origin.node == location.origin.node ? [failed] : [failed, .unanswered(id, .gone, from: session)]
     }
 

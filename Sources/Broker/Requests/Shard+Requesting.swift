@@ -22,7 +22,7 @@ extension Shard {
         requests.ask(command, reference, sessionIndex, avoiding: peers, &sessions, &turn)
     }
 
-    /// Returns the reason why a connection cannot answer a topic's requests.
+    /// Returns the reason why a connection cannot answer a topic's requests; nil if it can.
     func respondRefusal(_ filter: TopicFilter, _ sessionIndex: SessionIndex) -> Refusal? {
         guard let name = filter.exact else {
             return .invalidMessage("\"respond\" needs a topic name: \"\(filter)\" is a wildcard")
@@ -32,8 +32,10 @@ extension Shard {
         return requests.registrationRefusal(name, sessions[sessionIndex].connection, announced: announced)
     }
 
-    /// How many presence entries this loop has announced: members of topics, responders, and members of queue groups.
-    /// The result is reduced by the amount by which `user` may exceed the limit (see `reserve`).
+    /// The number of presence entries to compare with the limit when `user` wants to add one.
+    ///
+    /// It counts the topic members, responders and group members that this loop has announced. A user with few entries
+    /// may exceed the limit, so that user's allowance is subtracted from the count (see `reserve`).
     func announcedCount(for user: String) -> Int {
         let total = presence.announcedCount + requests.announcedCount + memberships.counts.total + sharing.counts.total
         let own = presence.counts[user] + requests.counts[user] + memberships.counts[user] + sharing.counts[user]
@@ -52,7 +54,8 @@ extension Shard {
         }
     }
 
-    /// Fails the requests pending on a node once it has been unreachable for ``ShardSettings/cutOffLimit``.
+    /// Fails the pending requests whose responders are on `node`, once the node has been unreachable for
+    /// ``ShardSettings/cutOffLimit``.
     func endCutOffRequests(at node: NodeID, _ turn: inout Turn) {
         guard peers.unreachable.contains(node, for: settings.cutOffLimit, at: turn.now.monotonic) else { return }
         requests.cutOff(node, &sessions, &turn)

@@ -2,9 +2,9 @@ import Model
 
 /// The message that a topic keeps for new subscribers, as in MQTT 5.0 §3.3.1.3.
 ///
-/// It is a row of the table `$retained`, keyed by the topic's name. So it outlives the topic's retention, and all nodes
-/// agree on it. A row's value must be JSON, so the message's content is stored in the row's first header instead. The
-/// message's own headers come after that header.
+/// The message is stored as a row of the table `$retained`, keyed by the topic's name. As a result, the topic's
+/// retention does not remove it, and all nodes agree on it. A row's value must be JSON, but the message's content can
+/// be any bytes. So the content is stored in the row's first header. The message's own headers come after that header.
 package struct RetainedMessage: Sendable {
     /// A message with this header replaces the retained message of its topic. If its payload is empty, the retained
     /// message is deleted instead.
@@ -41,8 +41,8 @@ package struct RetainedMessage: Sendable {
             settings: TopicSettings(permission: .ownerOnly))
     }
 
-    /// Builds the `$retained` row for a message that has the ``marker`` header. The header with the content replaces
-    /// the marker, so the number of headers stays within its limit.
+    /// Builds the `$retained` row for a message that has the ``marker`` header. The row needs one extra header for the
+    /// message's content. The marker is dropped, so the number of headers stays within its limit.
     static func row(for draft: Draft, generation: UInt32) -> Draft {
         guard !draft.payload.isEmpty, let metadata = draft.metadata else { return deletion(of: draft.topic) }
         var content = ByteWriter(reservingCapacity: draft.payload.count + 32)

@@ -4,8 +4,9 @@ extension Shard {
     /// Stores a message as its topic's retained message, if it has ``RetainedMessage/marker``. Returns the reason if
     /// that fails. Tables have no retained message, because their rows have separate permissions.
     ///
-    /// Call this before the message is sequenced. This order has two effects. The message's acknowledgement also covers
-    /// its row in `$retained`. A client that subscribes too late for the live message always finds the row.
+    /// Call this before the message is sequenced, so that the row in `$retained` is written first. The acknowledgement
+    /// of the message then covers the row too. Also, a client that subscribes just after the message was delivered
+    /// always finds the row.
     func retain(_ draft: Draft) -> Refusal? {
         guard draft.isRetained, let generation = topics[draft.topic]?.definition.generation else { return nil }
         return ledger.retain(draft, generation: generation)

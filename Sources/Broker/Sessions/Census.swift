@@ -9,8 +9,8 @@ package struct NodeCensus: Sendable {
     fileprivate var knownUsers = KnownUsers()
     fileprivate var answeredLoops = 0
 
-    /// The number of users. If an event loop has more than ``UserList/limit`` users, a user can be counted once for
-    /// each loop that serves the user.
+    /// The number of users. It can be too high if an event loop has more than ``UserList/limit`` users, because a user
+    /// who is connected to several loops may then be counted more than once.
     package var users: Int { knownUsers.users(of: origin.node, upTo: 0).count }
 }
 
@@ -56,7 +56,8 @@ extension CensusReport {
     }
 }
 
-/// The censuses that wait for the answers of all event loops in the cluster.
+/// The running censuses. A census counts the cluster's clients and subscribers, and waits for an answer from every
+/// event loop.
 struct Censuses {
     private var pending: [UInt64: Pending] = [:]
 

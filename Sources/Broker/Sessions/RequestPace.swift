@@ -6,12 +6,13 @@ import Model
 /// limit. The client's send buffers fill up, so the client slows down. Requests that were already read are still
 /// executed.
 ///
-/// An *excess* is a series of holds that are less than ``calm`` apart. The client gets one error per excess, and is
-/// disconnected if an excess lasts too long.
+/// Holds that follow each other within the time ``calm`` form one period of overload, called an *excess*. The client
+/// gets one error for each such period, and is disconnected if the period lasts too long.
 struct RequestPace {
-    /// An excess ends when the connection was not held for this long.
+    /// A period of overload ends when reading from the connection has not been paused for this long.
     static let calm: Duration = .milliseconds(250)
-    /// The minimum length of a hold. This avoids setting a timer for each request at high rates.
+    /// The shortest time for which reading from the connection is paused. This avoids setting a timer for each request
+    /// at high rates.
     static let shortestHold: Duration = .milliseconds(10)
 
     let perSecond: Int
@@ -48,6 +49,6 @@ struct RequestPace {
         return nil
     }
 
-    /// Whether the connection is held now, or was held within the last ``calm``.
+    /// Whether reading from the connection is paused now, or was paused less than ``calm`` ago.
     func isExceeded(at now: MonotonicTime) -> Bool { isHeld || released.map { now - $0 < Self.calm } ?? false }
 }

@@ -18,7 +18,8 @@ package struct Session {
     var pendingCursorEntries = 0
     /// The subscriptions that are being set up, by filter.
     var tasks: [TopicFilter: Set<SubscribeTask.ID>] = [:]
-    /// The conditions of the session's filters. A branch's conditions count towards the limit of its root connection.
+    /// The conditions that the session's subscriptions put on messages. If a connection has additional sessions
+    /// (branches), their conditions count towards the limit of its main session.
     var selectors = SelectorStore()
     /// For a branch (an additional session on a connection), the connection that it belongs to; otherwise nil.
     let root: ConnectionID?
@@ -42,7 +43,7 @@ package struct Session {
     /// The session's identity for presence, requests and queue groups.
     var participant: Participant { Participant(connection: connection, session: name, user: principal.user) }
 
-    /// Counts a request whose reply is sent in a later turn.
+    /// Counts a request whose reply will be sent later.
     mutating func deferReply() { pendingCount += 1 }
 
     /// Counts a deferred reply as sent.
@@ -54,7 +55,7 @@ package struct Session {
     /// An active subscription.
     struct Subscription {
         let selector: Selector
-        /// Whether the other nodes were told that this node needs the messages.
+        /// Whether the other nodes were asked to forward the matching messages of memory topics to this node.
         var holdsInterest: Bool
         let presence: Command.PresenceOptions
         let responds: Bool
@@ -66,8 +67,8 @@ package struct Session {
         var occupancy: OccupancyOptions = []
         /// Start positions in topics that match the wildcard but are not known to this loop yet.
         var pendingCursors: [TopicName: Cursor] = [:]
-        /// How many entries of the subscription's start cursors count towards the session's limit. See
-        /// `Cursor.excessEntryCount`.
+        /// How many entries of the subscription's `since` cursors count towards the session's limit on cursor entries.
+        /// See `Cursor.excessEntryCount`.
         var excessEntryCount = 0
 
         /// How many cursor entries count towards the session's limit.
@@ -89,7 +90,7 @@ package struct Session {
     }
 }
 
-/// A hash of a client's network address, for limits per address; 0 if the address is unknown.
+/// A hash of a client's network address, used to enforce limits for each address; 0 if the address is unknown.
 package typealias AddressKey = UInt32
 
 /// A session that takes part in presence, requests or queue groups.

@@ -25,7 +25,7 @@ package struct SessionSummary: Equatable, Sendable {
 }
 
 extension Shard {
-    /// The summary of a connection and its branches; nil if the connection is closed.
+    /// The summary of a connection and its additional sessions (branches); nil if the connection is closed.
     package func summary(of connection: ConnectionID, branches: [ConnectionID]) -> SessionSummary? {
         guard let session = sessions.index(of: connection).map({ sessions[$0] }) else { return nil }
         let all = [session] + branches.compactMap { sessions.index(of: $0).map { sessions[$0] } }
@@ -41,8 +41,8 @@ extension Shard {
             refusals: tracing.refusals.newest(SessionSummary.refusalLimit, of: connection))
     }
 
-    /// A connection's user and its number of subscriptions, including those of its branches; nil if it is closed. This
-    /// lets callers sort connections without building a full summary for each.
+    /// A connection's user and its number of subscriptions, including those of its additional sessions (branches); nil
+    /// if the connection is closed. This lets callers sort connections without building a full summary for each.
     package func load(
         of connection: ConnectionID, branches: [ConnectionID]
     ) -> (user: String, subscriptions: Int)? {

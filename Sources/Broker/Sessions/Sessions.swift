@@ -22,7 +22,8 @@ package struct Sessions {
 
     package var count: Int { storage.count { $0 != nil } }
 
-    /// The number of client connections, without branches and HTTP requests.
+    /// The number of client connections. Additional sessions on a connection (branches) and HTTP requests are not
+    /// counted.
     var clientCount: Int { storage.count { $0 != nil && $0?.root == nil && $0?.dialect != Session.requestDialect } }
 
     /// All open sessions, in order.
@@ -74,8 +75,9 @@ package struct Sessions {
         if let session = index(of: connection) { self[session].completeDeferredReply() }
     }
 
-    /// Returns the main session of a branch, or the session itself if it is not a branch. All branches share the main
-    /// session's limit on selectors.
+    /// Returns the main session of a connection. For an additional session (a branch), this is the session that opened
+    /// the connection. Otherwise, it is `session` itself. All sessions of a connection share the main session's limit
+    /// on selectors.
     package func root(of session: SessionIndex) -> SessionIndex {
         self[session].root.flatMap { index(of: $0) } ?? session
     }

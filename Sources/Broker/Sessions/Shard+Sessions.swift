@@ -41,7 +41,7 @@ extension Shard {
         sessions.insert(session)
     }
 
-    /// Updates a branch after the user of its connection has changed.
+    /// Updates an additional session (a branch) after the user of its connection has changed.
     package func adopt(
         _ branch: ConnectionID, from connection: ConnectionID, into effects: inout [ShardEffect]
     ) {
@@ -92,7 +92,7 @@ extension Shard {
         sessions.remove(sessionIndex)
     }
 
-    /// The answer to a `.verify` effect.
+    /// Handles the result of a `.verify` effect, which checks a client's token.
     package func verified(
         _ connection: ConnectionID, _ reference: RequestReference, _ result: Result<Principal, Refusal>, at now: Now,
         into effects: inout [ShardEffect]
@@ -157,7 +157,7 @@ extension Shard {
         enqueueAccessCheck(sessionIndex, &turn)
     }
 
-    /// Returns the reason why the session may not read a topic.
+    /// Returns the reason why the session may not read a topic; nil if it may.
     func readRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
         guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic] else { return nil }
         return access.refusal(of: .read, on: state.name, readDefinition(of: state), for: session.principal)
@@ -175,19 +175,20 @@ extension Shard {
         return source
     }
 
-    /// Returns the reason why the session may not consume from a topic, that is, join a queue group or answer requests.
+    /// Returns the reason why the session may not consume from a topic; nil if it may. Consuming means joining a queue
+    /// group or answering requests.
     func consumeRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
         guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic] else { return nil }
-        // Only admins may read all schedule reports. A queue group does not filter messages by reader, so only admins
-        // may consume this topic.
+        // Only admins may consume this topic. Other users may read only some of the schedule reports, and a queue group
+        // cannot choose messages by who may read them.
         if state.name.text == ScheduleReport.topic, !access.isAdmin(session.principal) {
             return .permissionDenied(action: AccessAction.consume.rawValue, topic: state.name.text)
         }
         return access.refusal(of: .consume, on: state.name, readDefinition(of: state), for: session.principal)
     }
 
-    /// Returns the reason why the session may not answer a topic's requests. Requests to a system topic (`$…`) are
-    /// answered by operator tools, so the session must be permitted to manage the topic.
+    /// Returns the reason why the session may not answer a topic's requests; nil if it may. Requests to a system topic
+    /// (`$…`) are answered by operator tools, so the session must be permitted to manage the topic.
     func answerRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
         guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic], state.name.isSystem
         else {
@@ -196,7 +197,7 @@ extension Shard {
         return access.refusal(of: .manage, on: state.name, state.definition, for: session.principal)
     }
 
-    /// Returns the reason why the session must stop following a topic.
+    /// Returns the reason why the session may no longer receive a topic's messages; nil if it still may.
     private func followRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
         if let refusal = readRefusal(sessionIndex, topic) { return refusal }
         guard let name = topics[ifKnown: topic]?.name,
@@ -208,7 +209,7 @@ extension Shard {
         return subscription.responds ? answerRefusal(sessionIndex, topic) : nil
     }
 
-    /// Stops following a topic if the session no longer has the permission.
+    /// Stops delivering a topic's messages to a session that no longer has the permission for them.
     func checkFeedAccess(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         // The topic may have been deleted since the check began, and another topic may have reused its index.
         guard sessions[ifOpen: sessionIndex]?.feeds[topic] != nil, let refusal = followRefusal(sessionIndex, topic)

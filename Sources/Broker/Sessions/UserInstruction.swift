@@ -56,8 +56,8 @@ extension Shard {
         }
     }
 
-    /// Sends a message to the first event loop of every reachable node, including this one. The receiver must call
-    /// ``forwardToOtherLoops(_:_:)``, because only it knows how many loops its node has.
+    /// Sends a message to the first event loop of every reachable node, including this one. Each receiving loop must
+    /// call ``forwardToOtherLoops(_:_:)``, because the sender does not know how many loops the other nodes have.
     func sendToAllLoops(_ message: PeerMessage, _ turn: inout Turn) {
         for node in [location.origin.node] + peers.reachable { turn.emit(.peerMessage(message, to: node, loop: 0)) }
     }

@@ -2,10 +2,10 @@ import Model
 
 /// The latencies that an event loop measures. Each has its own histogram.
 package enum Latency: Int, CaseIterable, Sendable {
-    /// From a publish on this node to the sockets of live subscribers.
+    /// The time from a publish on this node until the message is written to the sockets of live subscribers.
     case ownDelivery
-    /// From a publish on another node to the sockets of live subscribers on this node. Includes the difference between
-    /// the two nodes' clocks.
+    /// The time from a publish on another node until the message is written to the sockets of live subscribers on this
+    /// node. It includes the difference between the two nodes' clocks.
     case peerDelivery
     /// From the arrival of a publish to its acknowledgement, for each acknowledgement level.
     case accepted, stored, replicated
@@ -38,10 +38,10 @@ package struct LatencyHistogram: Equatable, Sendable {
     }
 }
 
-/// Measures latencies, but reads the clock only once for each turn of the event loop.
+/// Measures latencies, but reads the clock only once for each iteration of the event loop.
 ///
-/// Messages reach the sockets at the end of a turn. Until then, their start times are kept here. Messages with the same
-/// start time share an entry.
+/// Messages are written to the sockets at the end of an iteration. Until then, their start times are kept here.
+/// Messages with the same start time share an entry.
 package struct Latencies: Equatable, Sendable {
     private var histograms = [LatencyHistogram](repeating: LatencyHistogram(), count: Latency.allCases.count)
     private var pending: [Pending] = []

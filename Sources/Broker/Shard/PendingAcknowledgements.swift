@@ -22,7 +22,8 @@ package struct PendingAcknowledgements {
 
     package enum Content {
         case reply(Reply)
-        /// An announcement to confirm once the record is durable. A subscription is waiting for the confirmation.
+        /// A subscription is waiting for the record to become durable. When that happens, this announcement counts as
+        /// confirmed.
         case announcement(InterestID)
         /// A write of a consumer's record. The consumer waits for the result.
         case consumerRecord(ConsumerAddress)
@@ -96,8 +97,8 @@ package struct PendingAcknowledgements {
 
         var isEmpty: Bool { entries.isEmpty }
 
-        /// Inserts a reply in sequence number order. This is not always at the end, because a duplicate publish has the
-        /// sequence number of the original message.
+        /// Inserts a reply, and keeps the replies sorted by sequence number. A new reply does not always go to the end,
+        /// because a duplicate publish has the sequence number of the original message.
         mutating func append(_ entry: Entry) {
             var index = entries.count
             while index > 0, entries[index - 1].sequence > entry.sequence { index -= 1 }

@@ -81,8 +81,8 @@ extension Shard {
         }
     }
 
-    /// Removes a session from the topic's list of live receivers, so that a message can skip it. The session rejoins
-    /// the list at the end of the batch.
+    /// Temporarily removes a session from the topic's list of live receivers, so that one message can be withheld from
+    /// that session. The session rejoins the list at the end of the batch.
     private func unlist(_ name: String, from topic: TopicIndex, _ turn: inout Turn) {
         for sessionIndex in topics[topic].followers(where: { sessions[ifOpen: $0]?.name == name }) {
             guard case .listed = sessions[sessionIndex].feeds[topic]?.stage else { continue }
@@ -91,8 +91,8 @@ extension Shard {
         }
     }
 
-    /// Delivers a message to one subscriber, unless the message is silent, the subscriber may not read it, or its
-    /// filters do not match.
+    /// Delivers a message to one subscriber. The message is skipped if it is silent (for example, a duplicate), if the
+    /// subscriber may not read it, or if it does not match the subscriber's filters.
     func deliverIfSelected(
         _ item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
         _ turn: inout Turn
@@ -153,8 +153,8 @@ extension Shard {
         }
         sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = false
         if sessions[sessionIndex].isCongested, !sessions[sessionIndex].feeds[topic]!.unseen.offsets.isEmpty {
-            // The connection has no room for the notice now. It receives the notice with its next page, or when this
-            // deadline expires again.
+            // The connection has no room for the notice now. The notice is sent with the next page of messages, or at
+            // the new deadline that is set here.
             sessions[sessionIndex].feeds[topic]!.isNoticeScheduled = true
             turn.schedule(.cursorNotice(connection, topic), at: turn.now.monotonic + settings.cursorNoticeDelay)
             return
@@ -162,8 +162,9 @@ extension Shard {
         sendCursorNotice(sessionIndex, topic, &turn)
     }
 
-    /// Handles offsets that are missing in the live stream. A stream reports them as a gap. A table skips them
-    /// silently, because they are row versions that were replaced before they arrived here.
+    /// Handles offsets that are missing in the live stream. In a stream, the offsets are reported as a gap. In a table,
+    /// they are skipped without a report, because they belong to row versions that were replaced before they reached
+    /// this node.
     private func handleMissingOffsets(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
         guard liveJump(topic) == nil else { return reportLiveGap(gap, topic, &turn) }
         if topics[topic].list != nil { topics[topic].silent.advance(gap.partition, to: gap.to) }
@@ -207,7 +208,8 @@ extension Shard {
         topics[topic].definition.durability == .memory ? .overrun : .lost
     }
 
-    /// Sends a cursor notice to the topic's live list, so that its subscribers advance past silent messages.
+    /// Sends a cursor notice to the topic's list of live receivers, so that their cursors skip the messages that are
+    /// not delivered, such as duplicates.
     func sendListCursor(_ topic: TopicIndex, _ turn: inout Turn) {
         guard topics[topic].hasSilent else { return }
         let silent = topics[topic].silent

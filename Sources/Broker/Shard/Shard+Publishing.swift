@@ -5,7 +5,7 @@ import Model
 struct PublishBatch {
     var drafts: [Draft] = []
     var entries: [Entry] = []
-    /// Tables with publishes that are blocked on a row lookup. The reads start after the batch is sequenced.
+    /// The tables in which a row must be read before it can be deleted. The reads start after the batch is sequenced.
     var removals: Set<TopicName> = []
 
     struct Entry {
@@ -17,7 +17,8 @@ struct PublishBatch {
         var refusal: Refusal?
     }
 
-    /// Reserves room for a run of publishes. The room is limited, because another request may end the run at once.
+    /// Reserves memory for up to `count` publishes, but for no more than 32. The batch may stay small, because any
+    /// other kind of request ends it.
     mutating func reserve(forUpTo count: Int) {
         drafts.reserveCapacity(min(count, 32))
         entries.reserveCapacity(min(count, 32))

@@ -116,8 +116,8 @@ extension Shard {
         return nil
     }
 
-    /// Finds a topic by name. If this loop does not know the topic, delivers the mailbox first, because it may contain
-    /// the topic's creation.
+    /// Finds a topic by name. If this loop does not know the topic, it first processes the records in its mailbox,
+    /// because one of them may create the topic.
     func find(
         _ name: TopicName, _ turn: inout Turn
     ) -> TopicIndex? {

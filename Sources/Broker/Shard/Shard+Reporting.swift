@@ -20,7 +20,7 @@ extension Shard {
         figures.append(connection, &turn)
     }
 
-    /// The answer to a `.report` effect.
+    /// Handles the result of a `.report` effect: the status of the node and the cluster.
     package func reported(
         _ id: ReadID, _ result: Result<StatusReport, Refusal>, at now: Now, into effects: inout [ShardEffect]
     ) {

@@ -6,16 +6,18 @@ import Model
 /// A shard only makes decisions. Its inputs are requests, records from the loop's mailbox, and answers to the shard's
 /// own reads. Its outputs are effects, which the caller must carry out in order.
 ///
-/// A subscriber receives the messages of a topic in one of three ways. If it wants every message, it is on the topic's
-/// list of live receivers. If it has filters, the shard checks each message for it. If it has fallen behind, it reads
-/// from the log until it has caught up. In all three cases, it receives each message once.
+/// A subscriber receives the messages of a topic in one of three ways. In all three, it receives each message once:
+/// - A subscriber that wants every message is on the topic's list of live receivers.
+/// - For a subscriber with filters, the shard checks each message individually.
+/// - A subscriber that has fallen behind reads from the log until it has caught up.
 ///
-/// This is a class only for speed; it has one owner. As a struct of 10 KB, it was copied for every call of a
-/// non-mutating method, four times for each publish.
+/// A shard has one owner, and is a class only for speed. When it was a struct, its 10 KB were copied for every call of
+/// a non-mutating method. That happened four times for each publish.
 package final class Shard {
     let settings: ShardSettings
     let location: ShardLocation
-    /// Sequences what this loop's clients publish, and holds the loop's mailbox.
+    /// Puts the messages of this loop's clients in order and assigns their offsets. It also holds the loop's mailbox of
+    /// records to deliver.
     let ledger: any Ledger
     private(set) var access: AccessPolicy
     var sessions = Sessions()
@@ -25,7 +27,7 @@ package final class Shard {
     var tasks = SubscribeTasks()
     /// Jobs that affect many topics.
     var topicWork: TopicWork
-    /// For each table, the publishes that are blocked while a deletion looks up its row's last value.
+    /// For each table, the publishes that must wait while the last value of a row is read for its deletion.
     var removals: [TopicName: RowDeletionQueue] = [:]
     var queries: RunningQueries
     private var acknowledgements: PendingAcknowledgements
@@ -45,7 +47,8 @@ package final class Shard {
     private(set) var peers = Peers()
     /// The traces that operators have started.
     var tracing = Tracing()
-    /// The shard's pending deadlines and reads. During a turn, they move into the ``Turn`` and this property is empty.
+    /// The shard's pending deadlines and reads. While the shard processes an input, they are moved into the ``Turn``,
+    /// and this property is empty.
     private var agenda: Agenda
     /// The most recent time passed in with an input.
     private var time = Now(monotonic: .zero, wall: WallTime(milliseconds: 0))
@@ -107,9 +110,9 @@ package final class Shard {
         indirect case consumerGroup(ConsumerKey)
         indirect case directory(DirectoryDeadline)
         case topicWork
-        /// Trace orders must be renewed, and missing messages reported.
+        /// It is time to renew the requests for trace events (``TraceOrder``), and to report missing messages.
         case traces
-        /// A trace order expires because it was not renewed.
+        /// A request for trace events (``TraceOrder``) expires because it was not renewed.
         case traceOrders
         /// It is time to ask clients whether they have read traced messages, or such a check has timed out.
         case receipts
@@ -159,7 +162,7 @@ package final class Shard {
     /// When ``advance(to:into:)`` must be called next.
     package var nextDeadline: MonotonicTime { agenda.nextDeadline }
 
-    /// How many connections of this loop follow a topic.
+    /// How many connections of this loop receive a topic's messages.
     package func subscriberCount(of name: TopicName) -> Int {
         (topics[name]?.followerCount ?? 0) + consumers.reading(name).count
     }
@@ -179,8 +182,8 @@ package final class Shard {
     /// Returns the initial value of the counter behind `replyTo` and `ackId` numbers. It is pseudorandom, so that each
     /// event loop uses a different range.
     ///
-    /// A client that has reconnected to another node may still send a number from its old connection. That number must
-    /// not match a request or message on the new node.
+    /// A client that has reconnected to another node may still send a number from its old connection. With different
+    /// ranges, that number does not match a request or message on the new node by accident.
     private static func firstNumber(at location: ShardLocation) -> UInt64 {
         let origin = location.origin
         var chance = RandomSource(seed: origin.node.rawValue ^ origin.epoch.rawValue << 16 ^ UInt64(location.loop))

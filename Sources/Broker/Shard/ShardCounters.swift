@@ -11,7 +11,8 @@ package struct ShardCounters: Equatable, Sendable {
         case pages
         /// How often a connection was too slow for the live stream.
         case congestions
-        /// Reported gaps, counted once for each list or receiver.
+        /// Reported gaps. A gap counts once for a whole list of live receivers, and once for each receiver that is
+        /// notified individually.
         case gaps
         /// Subscriptions that were refused because their connection has too many.
         case subscriptionsRefused

@@ -37,11 +37,12 @@ package enum ShardEffect: Sendable {
     case leave(ListID, ConnectionID)
     /// The list is empty, and its index can be reused.
     case dropList(ListID)
-    /// Sends a message to all receivers on a list. Each dialect encodes it only once.
+    /// Sends a message to all receivers on a list. The message is encoded only once for each protocol.
     case fanOut(ListID, Sequenced)
     /// Reports a gap in the live stream to all receivers on a list.
     indirect case fanOutGap(ListID, TopicName, Gap)
-    /// Sends a cursor notice to all receivers on a list, so that they advance past silent messages.
+    /// Sends a cursor notice to all receivers on a list, so that their cursors skip the messages that are not
+    /// delivered, such as duplicates.
     indirect case fanOutCursor(ListID, TopicName, Cursor)
     /// Verifies a token outside the event loop. The answer is `verified`.
     indirect case verify(ConnectionID, RequestReference, token: String)
@@ -62,7 +63,7 @@ package enum ShardEffect: Sendable {
     /// after every reachable member has confirmed.
     indirect case interest(InterestID, added: [TopicFilter], removed: [TopicFilter])
     /// Announces who has joined, left, changed their state, or started or stopped typing on this loop. All loops of all
-    /// nodes, including this one, are told with `presenceChanged`.
+    /// nodes, including this one, then get a call to `presenceChanged`.
     case announce([PresenceChange])
     /// Waits until every reachable member has processed all earlier announcements. The answer is `interestConfirmed`.
     case confirmAnnouncements(InterestID)

@@ -9,19 +9,19 @@ package struct ShardSettings: Sendable {
     /// The approximate maximum size of the filters of all subscriptions of a connection, in bytes; default 4 MiB. The
     /// filters are checked for every message.
     package var selectorBytesPerConnection = 4_194_304
-    /// The maximum number of client-supplied `since` cursor entries kept per connection; default 100,000, which is
-    /// twice as many as fit in one message.
+    /// The maximum number of cursor entries that the node keeps for one connection; default 100,000. Clients send these
+    /// entries in `since`. One message has room for about half of the default.
     ///
-    /// If a wildcard subscription has a cursor for a topic that this loop might not know yet, every entry of that
-    /// cursor counts. For other cursors, only the entries beyond the first 128 count.
+    /// Normally, the first 128 entries of each cursor do not count. All entries count if the cursor belongs to a
+    /// wildcard subscription, and is for a topic that this loop might not know yet.
     package var pendingCursorEntriesPerConnection = 100_000
     /// The maximum number of pending requests per connection; default 10,000.
     package var pendingRequestsPerConnection = 10_000
     /// The maximum number of concurrent reads of the log per connection, including history requests; default 4. Further
     /// reads are queued.
     package var catchUpsPerConnection = 4
-    /// How many topics a loop processes per turn when it expands wildcards or rechecks permissions; default 256, which
-    /// takes about a millisecond.
+    /// How many topics an event loop processes in one iteration when it expands wildcards or rechecks permissions;
+    /// default 256, which takes about a millisecond.
     package var topicsPerTurn = 256
     /// The maximum number of messages in a page for a subscriber that is catching up; default 256.
     package var pageMessages = 256
@@ -45,10 +45,13 @@ package struct ShardSettings: Sendable {
     package var waitingQueryBytesPerConnection = 1 << 20
     /// The maximum number of topics in a reply to a list request; default 10,000.
     package var listedTopics = 10_000
-    /// The maximum number of topics in the cluster; default 1,000,000. It is 25% higher for admins, and if the owner of
-    /// the new topic has less than 5% of the limit. It does not apply if an admin creates a topic explicitly.
+    /// The maximum number of topics in the cluster; default 1,000,000.
+    ///
+    /// The limit is 25% higher if the new topic's owner has few topics (less than 5% of the limit). It is also 25%
+    /// higher if an admin creates a topic by using it. No limit applies if an admin creates a topic explicitly.
     package var topics = 1_000_000
-    /// How many topic names a connection's list requests check before yielding to other connections; default 10,000.
+    /// How many topic names a connection's list-topics requests may scan before they pause to let other connections
+    /// run; default 10,000.
     package var namesPerTurn = 10_000
     /// The maximum payload of a message, in bytes; default 1 MiB.
     package var messageBytes = 1 << 20
@@ -90,8 +93,8 @@ package struct ShardSettings: Sendable {
     package var requests = 10_000
     /// The maximum total size of a loop's in-flight requests, in bytes; default 64 MiB.
     package var requestBytes = 64 << 20
-    /// The maximum number of requests that a responder has received and not answered; default 1,000. The same limit
-    /// applies to unacknowledged group messages of a connection.
+    /// The maximum number of unanswered requests that one responder can have; default 1,000. The same limit applies to
+    /// unacknowledged group messages of a connection.
     package var openRequestsPerConnection = 1_000
     /// The maximum size of all replies to one request, in bytes; default 4 MiB. The same limit applies to the replies
     /// that a slow connection has not read.
@@ -139,8 +142,8 @@ package struct ShardSettings: Sendable {
     package var groups = 1_000
     /// The maximum number of undelivered acknowledgements that are kept for resending to other nodes; default 10,000.
     package var groupsUntold = 10_000
-    /// The maximum number of acknowledging groups per topic; default 100. A user who may not manage the topic can have
-    /// at most half of them.
+    /// The maximum number of groups with acknowledgements per topic; default 100. A user who may not manage the topic
+    /// can have at most half of them.
     package var groupsPerTopic = 100
     /// The maximum number of stored consumers in the cluster; default 200,000. A user who is not an admin can have half
     /// of them.

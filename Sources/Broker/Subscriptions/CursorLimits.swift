@@ -5,7 +5,8 @@ import Model
 // ``ShardSettings/pendingCursorEntriesPerConnection``.
 
 extension Cursor {
-    /// The number of entries beyond the first 128. Only these count towards the limit. Real cursors rarely have any.
+    /// The number of entries beyond the first 128. Only these count towards the limit. Real cursors rarely have more
+    /// than 128 entries.
     var excessEntryCount: Int { max(0, entryCount - 128) }
 }
 

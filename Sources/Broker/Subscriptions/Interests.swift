@@ -8,8 +8,8 @@ package struct Interests {
     /// Announcements that are not confirmed yet.
     private var announcements: [InterestID: Announcement] = [:]
 
-    /// How many subscriptions need the messages of a filter, and whether the other nodes have confirmed that they
-    /// forward them.
+    /// How many subscriptions need the messages that match a filter, and whether the other nodes have confirmed that
+    /// they will forward these messages.
     private struct Interest {
         var count: Int
         let id: InterestID
@@ -53,7 +53,7 @@ package struct Interests {
         turn.emit(.interest(InterestID(rawValue: turn.nextNumber()), added: [], removed: [filter]))
     }
 
-    /// Whether the other nodes have confirmed that they forward a filter.
+    /// Whether the other nodes have confirmed that they forward the messages that match a filter.
     func isConfirmed(_ filter: TopicFilter) -> Bool { interests[filter]?.isConfirmed == true }
 
     /// Makes a subscription wait for an announcement.

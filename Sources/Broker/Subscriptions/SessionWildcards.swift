@@ -2,9 +2,9 @@ import Model
 
 /// The wildcard filters of one session.
 ///
-/// A filter's *shape* is the filter without its names: `rooms/+/typing` and `users/+/inbox` have the same shape. Two
-/// different filters with the same shape never match the same topic. So limiting the shapes limits the work for each
-/// topic.
+/// A filter's *shape* says which of its levels are wildcards. For example, `rooms/+/typing` and `users/+/inbox` have
+/// the same shape. A topic can match at most one filter of each shape. So a limit on the number of shapes also limits
+/// how many filters can match one topic.
 struct SessionWildcards {
     /// The maximum number of different shapes.
     static let shapeLimit = 64

@@ -19,12 +19,14 @@ extension Shard {
         activate(task, in: topic, sessionIndex, &turn)
     }
 
-    /// Makes a subscription live without storing its task, if it has nothing to wait for. Most subscriptions are of
-    /// this kind.
+    /// Activates a subscription immediately if it has nothing to wait for, which is the usual case. The subscription's
+    /// task is then never stored.
     ///
-    /// - Returns: false if the subscription needs the full setup, which also reports any refusal.
+    /// - Returns: false if the subscription must go through the normal setup. A subscription that must be refused also
+    ///   returns false, because the normal setup sends the refusal.
     func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
-        // Delivering the pending records can end an earlier subscription. Only a stored task then keeps the grant.
+        // A subscription with a grant needs the normal setup. Delivering the pending records below can end an earlier
+        // subscription to the topic. That would remove the grant, unless a stored task still needs it.
         guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
             !topicWork.isBusy(with: task.connection)
         else { return false }
@@ -41,7 +43,7 @@ extension Shard {
     ) {
         let name = topics[topic].name
         let before = register(task, sessionIndex, &turn)
-        // The topic may have changed from disk to memory since the client subscribed.
+        // The topic may have become a memory topic since the client subscribed.
         holdInterest(of: sessionIndex, inMemoryTopic: topic, &turn)
         let page = page(of: task, topic)
         let missed = page?.missed ?? 0
@@ -90,7 +92,7 @@ extension Shard {
         return limitRefusal(task, sessionIndex) ?? joinRefusal(task, sessionIndex, at: now)
     }
 
-    /// Returns the reason why a connection cannot have another subscription.
+    /// Returns the reason why a connection cannot have another subscription; nil if it can.
     func limitRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex) -> Refusal? {
         if task.filter.exact == nil, !sessions[sessionIndex].wildcards.hasRoom(for: task.filter) {
             return .invalidMessage(
@@ -158,7 +160,7 @@ extension Shard {
     /// Makes a session read a topic from the log, beginning at the subscription's start. If the session already follows
     /// the topic, it restarts from there.
     ///
-    /// - Parameter isHeld: whether messages are held back until the reader is released.
+    /// - Parameter isHeld: whether the messages must be held back until the reply to the subscription has been sent.
     func beginReading(
         from page: TopicPage, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
         isHeld: Bool = false,
@@ -235,8 +237,8 @@ extension Shard {
         }
         if isNew, startCursor != nil || !heads.offsets.isEmpty {
             var start = startCursor ?? Cursor()
-            // Clamp the cursor to this node's heads, as the log does for an existing table. Rows that this node has yet
-            // to receive are then delivered, not skipped.
+            // Limit the cursor to this node's latest offsets, as the log does for an existing table. If the client's
+            // cursor were ahead of them, the client would miss rows that reach this node later.
             if topics[topic].definition.kind == .table { start.limit(to: heads) }
             let reading = TopicFeed.Reading(cursor: start, after: 0, isHeld: isHeld)
             startFeed(

@@ -6,7 +6,7 @@ extension Shard {
     /// The number of counted subscriptions of each occupied topic, on all nodes.
     package var occupiedTopics: [TopicName: Int] { occupancy.counts }
 
-    /// Returns the reason why a member cannot have this identity.
+    /// Returns the reason why a member cannot have this identity; nil if it can.
     func identityRefusal(_ identity: MemberIdentity?) -> Refusal? {
         guard let identity else { return nil }
         guard identity.state.count > settings.presenceStateBytes else { return checkLength(of: "user", identity.user) }
@@ -14,7 +14,7 @@ extension Shard {
             "the member's info has \(identity.state.count) bytes; it may have at most \(settings.presenceStateBytes)")
     }
 
-    /// Removes a session's grant for a topic, unless the session is subscribed or subscribing to it.
+    /// Removes a session's grant for a topic, unless the session has an active or pending subscription to that topic.
     func dropUnusedGrant(for filter: TopicFilter, _ sessionIndex: SessionIndex) {
         guard !sessions[sessionIndex].principal.grants.isEmpty, let name = filter.exact,
             sessions[sessionIndex].subscriptions[filter] == nil, sessions[sessionIndex].tasks[filter] == nil
@@ -50,8 +50,8 @@ extension Shard {
     /// Makes a subscription wait until its topic is created.
     func wait(for name: TopicName, _ sessionIndex: SessionIndex, _ turn: inout Turn) {
         subscriptions.wait(sessions[sessionIndex].connection, for: name)
-        // The topic may turn out to be a memory topic. Other nodes forward those only on request, so ask now to avoid
-        // missing the first messages.
+        // The topic may turn out to be a memory topic. Other nodes forward the messages of memory topics only on
+        // request, so ask now to avoid missing the first messages.
         holdInterest(of: sessionIndex, in: TopicFilter(name), &turn)
     }
 

@@ -1,15 +1,15 @@
 import Model
 
-// Each run (epoch) of a node is a separate partition, so cursors grow with every restart. To keep them short, one
-// summary entry can replace the entries of a node's ended runs. This is safe only when those runs are fully replicated,
-// so that no more of their messages can arrive.
+// A node writes to a new partition after every restart, so cursors grow with every restart. To keep cursors short, one
+// summary entry can replace the entries for all earlier runs (epochs) of a node. This is safe only when those runs are
+// fully replicated, so that no more of their messages can arrive.
 extension Shard {
-    /// Returns a cursor in the form in which it is sent to the client. If the client has read all messages from a
-    /// node's ended runs, the cursor gets a summary entry that covers those runs.
+    /// Returns a cursor in the form in which it is sent to the client. If the client has read everything that a node
+    /// wrote before it last stopped, the cursor gets one summary entry for those partitions.
     ///
-    /// The covered entries are removed only if the client understands summaries. A client shows this by resuming with a
-    /// cursor that has a summary and none of the covered entries. Other clients still need those entries, because they
-    /// compare cursors entry by entry.
+    /// The individual entries for those partitions are removed only if the client understands summary entries. Other
+    /// clients still need them, because they compare cursors entry by entry. A client shows that it understands summary
+    /// entries when it resumes with a cursor in which a summary entry replaces the individual entries.
     func summary(of startCursor: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
         var startCursor = startCursor
         let state = topics[topic]
@@ -36,10 +36,10 @@ extension Shard {
         }
     }
 
-    /// Whether this loop has delivered all messages of the runs that a cursor marks as completely read.
+    /// Whether this loop has delivered all messages that are covered by the summary entries of a cursor.
     ///
-    /// If this node is new or was offline, such messages may still arrive. They must be filtered out, because the
-    /// client has already seen them.
+    /// If this node is new or was offline, some of those messages may still arrive. They must then be filtered out,
+    /// because the client has already seen them.
     func holdsCompleteRuns(of cursor: Cursor) -> Bool {
         cursor.completePartitions.allSatisfy { partition in
             guard let last = peers.ended.level[partition.origin.node] else { return false }

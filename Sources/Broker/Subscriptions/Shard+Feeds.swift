@@ -6,7 +6,7 @@ extension Shard {
         sessions[ifOpen: sessionIndex]?.feeds[topic]?.reading
     }
 
-    /// Makes a session follow a topic.
+    /// Starts to deliver a topic's messages to a session.
     func startFeed(
         _ feed: TopicFeed, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
@@ -25,7 +25,7 @@ extension Shard {
         enter(stage, sessionIndex, topic, &turn)
     }
 
-    /// Makes a session stop following a topic.
+    /// Stops delivering a topic's messages to a session.
     func unfollow(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let feed = sessions[sessionIndex].feeds.removeValue(forKey: topic) else { return }
         topics.removeFollower(sessionIndex, of: topic)
@@ -34,7 +34,8 @@ extension Shard {
         exit(feed.stage, sessionIndex, topic, &turn)
     }
 
-    /// Stops following a topic, removes the subscription to its name, and tells the client why.
+    /// Stops delivering a topic's messages to a session, removes the session's subscription to that topic name, and
+    /// tells the client why.
     func endFeed(
         _ sessionIndex: SessionIndex, _ topic: TopicIndex, telling refusal: Refusal, _ turn: inout Turn
     ) {
@@ -64,9 +65,11 @@ extension Shard {
 
     /// Joins the live stream.
     ///
-    /// If possible, the session joins the topic's list of receivers, which all get every message. Otherwise, the shard
-    /// checks each message for it. That is necessary if the session has filters, the topic has restricted messages, or
-    /// the client is ahead of this loop.
+    /// Normally, the session joins the topic's list of receivers, which all get every message. In these cases, the
+    /// shard checks each message for the session instead:
+    /// - The session has filters.
+    /// - Some of the topic's messages are visible only to certain readers.
+    /// - The client has already seen messages that this loop has not delivered yet.
     func goLive(
         _ sessionIndex: SessionIndex, _ topic: TopicIndex, seen: Cursor, after: UInt64, _ turn: inout Turn
     ) {

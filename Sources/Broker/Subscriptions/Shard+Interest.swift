@@ -1,10 +1,11 @@
 import Model
 
 extension Shard {
-    /// Asks the other nodes to forward a memory topic to a session that subscribed while the topic was on disk.
+    /// Asks the other nodes to forward the messages of a topic that has become a memory topic since the session
+    /// subscribed.
     ///
-    /// This happens if two nodes create the same topic, one on disk and one in memory. When the nodes learn of each
-    /// other, the earlier creation wins on both.
+    /// This can happen if two nodes create the same topic concurrently, one on disk and one in memory. When the nodes
+    /// exchange their records, both adopt the definition that was created first.
     func holdInterest(of sessionIndex: SessionIndex, inMemoryTopic topic: TopicIndex, _ turn: inout Turn) {
         let definition = topics[topic].definition
         guard definition.durability == .memory else { return }

@@ -75,7 +75,8 @@ extension Shard {
         continueSubscribing(id, &turn)
     }
 
-    /// The answer to an `.interest` effect that added filters.
+    /// Handles the result of an `.interest` effect: the other nodes have confirmed that they forward the requested
+    /// topics.
     package func interestConfirmed(
         _ id: InterestID, at now: Now, into effects: inout [ShardEffect]
     ) {
@@ -200,7 +201,7 @@ extension Shard {
         if let refusal = readRefusal(sessionIndex, topic) { throw refusal }
     }
 
-    /// Returns the reason why a connection cannot store another selector.
+    /// Returns the reason why a connection cannot store another selector; nil if it can.
     private func selectorRefusal(_ selector: Selector, _ sessionIndex: SessionIndex) -> Refusal? {
         let store = sessions[sessions.root(of: sessionIndex)].selectors
         let (cost, limit) = (store.cost(of: selector), settings.selectorBytesPerConnection)
@@ -210,7 +211,7 @@ extension Shard {
                 + "take at most \(limit): unsubscribe from something first")
     }
 
-    /// Returns the reason why the node cannot keep more cursor entries for a connection.
+    /// Returns the reason why the node cannot keep more cursor entries for a connection; nil if it can.
     func cursorsRefusal(adding entries: Int, _ sessionIndex: SessionIndex) -> Refusal? {
         let count = sessions[sessionIndex].pendingCursorEntries + entries
         guard entries > 0, count > settings.pendingCursorEntriesPerConnection else { return nil }
@@ -302,8 +303,8 @@ extension Shard {
     /// Refuses a cursor that points past the end of this node's current partition. Otherwise, the client would silently
     /// skip new messages until the partition reaches that offset.
     ///
-    /// Other partitions are not checked. For a live peer, the client may really be ahead of this node. An ended run
-    /// writes no new messages that the client could skip.
+    /// Other partitions are not checked. In the partition of a live peer, the client may really be ahead of this node.
+    /// The partition of a node that has since stopped or restarted gets no new messages, so the client cannot skip any.
     private func refusal(of start: ReadStart?, _ topic: TopicIndex, own: Origin) -> Refusal? {
         guard case .cursor(let cursor) = start else { return nil }
         let state = topics[topic]
@@ -314,8 +315,8 @@ extension Shard {
                 + "offset is \(state.delivered[partition]): subscribe without \"since\", or from the beginning")
     }
 
-    /// Advances the heads past offsets that no loop will deliver. These messages were published to a memory topic
-    /// before forwarding to this node began.
+    /// Marks offsets as delivered although no loop will deliver their messages. These messages were published to a
+    /// memory topic before the other nodes began to forward it to this node.
     private func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
         let generation = topics[topic].definition.generation
         for (partition, offset) in heads.offsets where partition.generation == generation {

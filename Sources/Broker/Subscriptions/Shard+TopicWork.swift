@@ -1,11 +1,11 @@
 import Model
 
-// A request can affect many topics. One turn processes ``ShardSettings/topicsPerTurn`` of them, and later turns process
-// the rest. The event loop serves its sockets in between. See ``TopicWork``.
+// A request can affect many topics. The event loop processes ``ShardSettings/topicsPerTurn`` of them in one iteration
+// (a turn), and serves its sockets before it continues with the rest. See ``TopicWork``.
 
 extension Shard {
     /// Runs a session's job immediately if possible. The job is queued if the session has earlier jobs, or if this
-    /// turn's topic budget is spent.
+    /// iteration of the event loop has already processed its maximum number of topics.
     func runOrEnqueue(
         _ job: TopicWork.Job, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
@@ -33,7 +33,7 @@ extension Shard {
         scheduleTopicWork(&turn)
     }
 
-    /// Runs the queued jobs, up to the limit of one turn.
+    /// Runs the queued jobs, up to the work limit for one iteration of the event loop.
     func workOnTopics(_ turn: inout Turn) {
         topicWork.beginTurn()
         while !topicWork.isExhausted, let (connection, job) = topicWork.next() {
@@ -42,8 +42,8 @@ extension Shard {
         if topicWork.needsTurn() { turn.schedule(.topicWork, at: turn.now.monotonic + TopicWork.pause) }
     }
 
-    /// Whether a job affects only topics that the client has named explicitly. Such a job need not wait for another
-    /// turn.
+    /// Whether a job affects only topics that the client has named explicitly. Such a job need not wait for the next
+    /// iteration of the event loop.
     private func isForNamedTopics(_ job: TopicWork.Job) -> Bool {
         switch job {
         case .start(let id, _), .activate(let id): tasks[id]?.filter.exact != nil
@@ -68,7 +68,7 @@ extension Shard {
         topicWork.end(for: connection, rest: rest)
     }
 
-    /// Does as much of a job as this turn allows.
+    /// Does as much of a job as the work limit for this iteration of the event loop allows.
     ///
     /// - Returns: the rest of the job; nil if it is done.
     private func perform(
@@ -121,7 +121,7 @@ extension Shard {
         removeTask(id, &turn)
         // The subscription is registered now, so that it also includes topics that are created before the reply.
         let before = register(task, sessionIndex, &turn)
-        // Charge the turn's budget for scanning the cursors. About 16 entries cost as much as one topic.
+        // Scanning the cursors counts towards the work limit. About 16 entries cost as much as one topic.
         topicWork.spend(min(task.entryCount / 16, topicWork.left))
         tasks.activations[task.connection] = WildcardActivation(task, presenceBefore: before)
         return .continueActivation
@@ -131,7 +131,8 @@ extension Shard {
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         let connection = sessions[sessionIndex].connection
-        // Copy only the task. Holding the whole activation would trigger copy-on-write when its topic list changes.
+        // Copy only the task. A second reference to the whole activation would force a copy of its topic list when that
+        // list changes.
         guard let task = tasks.activations[connection]?.task else { return nil }
         if tasks.activations[connection]!.isGathering {
             let portion = topics.names.matching(
@@ -179,7 +180,8 @@ extension Shard {
         return tasks.activations[connection]!.gather(topic)
     }
 
-    /// Follows a topic from its current end. Messages are held back until the reader is released.
+    /// Makes a session follow a topic from its current end. The messages are held back until the reply to the
+    /// subscription has been sent.
     func holdReader(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         let reading = TopicFeed.Reading(cursor: topics[topic].heads, after: topics.deliveredThrough, isHeld: true)
         let feed = TopicFeed(selectors: selectors(sessionIndex, topics[topic].name), stage: .reading(reading))
@@ -204,7 +206,7 @@ extension Shard {
         presence.subscribed(task.filter, task.presence, before: before, sessions[sessionIndex].participant, &turn)
     }
 
-    /// Releases the messages of a topic after the reply was sent.
+    /// Starts to deliver the messages of a topic that were held back until the reply was sent.
     private func release(
         _ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {

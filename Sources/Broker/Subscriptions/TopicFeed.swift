@@ -1,12 +1,12 @@
 import Model
 
-/// The state of one connection in one topic. Several subscriptions of the connection can match the topic and share this
-/// state.
+/// The state of one connection in one topic. If several subscriptions of the connection match the topic, they share
+/// this state.
 struct TopicFeed {
     /// A message is delivered if any selector accepts it; nil for all messages.
     var selectors: [Selector]?
     var stage: Stage
-    /// Offsets of messages that were filtered out, and that the client has not been told about.
+    /// The offsets of messages that were filtered out. The client has not been told about them yet.
     var unseen = Cursor()
     /// Whether a timer is set for telling the client about `unseen`.
     var isNoticeScheduled = false

@@ -1,12 +1,12 @@
 import DequeModule
 import Model
 
-/// Jobs that affect many topics, spread over several turns of the event loop.
+/// Jobs that affect many topics. They are spread over several iterations of the event loop, called turns.
 ///
-/// The jobs of a session run in order, and the sessions take turns. A job with more topics than one turn can process
-/// continues in a later turn.
+/// The jobs of one session run in order, and the sessions are served round-robin. If a job has more topics than one
+/// turn can process, it continues in a later turn.
 struct TopicWork {
-    /// The pause between two turns, in which the event loop serves its sockets: 50 µs.
+    /// The pause between two rounds of work: 50 µs. During the pause, the event loop serves its sockets.
     static let pause: Duration = .microseconds(50)
 
     enum Job {
@@ -48,10 +48,10 @@ struct TopicWork {
         var last: TopicName?
     }
 
-    /// How many more topics this turn can process.
+    /// How many more topics can be processed in this iteration of the event loop.
     private(set) var left: Int
     private let topicsPerTurn: Int
-    /// Whether the next turn is scheduled.
+    /// Whether the next round of work is scheduled.
     private var isScheduled = false
     /// The queued jobs of each session. A running job is removed from the queue, but its session keeps its entry.
     private var jobs: [ConnectionID: Deque<Job>] = [:]
@@ -63,7 +63,7 @@ struct TopicWork {
         left = topicsPerTurn
     }
 
-    /// Whether this turn can process no more topics.
+    /// Whether this iteration of the event loop has processed its maximum number of topics.
     var isExhausted: Bool { left <= 0 }
 
     func isBusy(with connection: ConnectionID) -> Bool { jobs[connection] != nil }
@@ -73,7 +73,7 @@ struct TopicWork {
         isScheduled = false
     }
 
-    /// Whether the caller must schedule another turn.
+    /// Whether the caller must schedule another round of work.
     mutating func needsTurn() -> Bool {
         guard !isScheduled, isExhausted || !jobs.isEmpty else { return false }
         isScheduled = true
@@ -105,7 +105,7 @@ struct TopicWork {
         jobs[connection]!.append(.checkAccess(AccessCheck(followed: [])))
     }
 
-    /// Called before a job runs without having been queued.
+    /// Called before a job runs directly, without going through the queue.
     mutating func markRunning(for connection: ConnectionID) { jobs[connection] = Deque() }
 
     /// Removes and returns the next job of the session whose turn it is.

@@ -2,9 +2,10 @@ import Model
 
 /// A wildcard subscription that is becoming live, topic by topic.
 ///
-/// First, the matching topics are gathered. The session gets a cursor in each topic that it does not follow yet, but
-/// the messages are held back. Then the client receives the reply with these cursors. Finally, the messages of each
-/// topic are released.
+/// 1. The shard gathers the matching topics. The session gets a cursor in each topic that it does not follow yet, but
+///    the messages are held back.
+/// 2. The client receives the reply with these cursors.
+/// 3. The shard releases the messages of each topic.
 struct WildcardActivation {
     let task: SubscribeTask
     /// The presence options of the subscription that this one replaces.
@@ -17,7 +18,7 @@ struct WildcardActivation {
     /// The gathered topics, excluding those that the session has since stopped following. Empty after the reply was
     /// sent.
     private var gathered: Set<TopicIndex> = []
-    /// How many topics were released; nil before the reply was sent.
+    /// For how many topics the messages have been released; nil until the reply is sent.
     private(set) var released: Int?
 
     init(_ task: SubscribeTask, presenceBefore: Command.PresenceOptions) {

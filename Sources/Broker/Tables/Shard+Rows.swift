@@ -39,7 +39,7 @@ extension Shard {
         let principal = sessions[sessionIndex].principal
         if access.isAdmin(principal) { return true }
         guard let audience = ScheduleReport.audience(of: message) else { return false }
-        // Compares bytes, because names that only look equal belong to different users.
+        // Compare bytes, because two Unicode spellings of the same name belong to different users.
         if !principal.isAnonymous, audience.owner?.utf8.elementsEqual(principal.user.utf8) == true { return true }
         return audience.topics.allSatisfy { name in
             // The topic must be older than the report. Otherwise, the report is about a deleted topic with the same

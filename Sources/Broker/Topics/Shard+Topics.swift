@@ -38,8 +38,8 @@ extension Shard {
             access.refusal(of: .create, on: name, nil, for: principal) == nil,
             access.refusal(of: action, on: name, nil, for: principal) == nil
         else { throw access.refusalOfMissing(name, action, for: principal) }
-        // A client with delegated rights can invent any number of topic names. Reserve half of the topic limit for
-        // other clients.
+        // A client with delegated rights can invent any number of topic names, so it may fill only half of the topic
+        // limit. The other half is reserved for other clients.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         let owner = rule?.owner ?? defaults?.owner ?? principal.user
         let limit = settings.topics / (isDelegated ? 2 : 1)
@@ -107,8 +107,8 @@ extension Shard {
         startReads(sessionIndex, &turn)
     }
 
-    /// Resumes listing topics. Returns false if the session has reached its limit of names per turn and must yield to
-    /// other sessions.
+    /// Resumes listing topics. Returns false if the session has scanned its maximum number of names, and must pause to
+    /// let other sessions run.
     func continueListing(with listing: inout TopicListing, _ sessionIndex: SessionIndex, _ turn: inout Turn)
         -> Bool
     {
@@ -149,7 +149,7 @@ extension Shard {
         turn.emit(.describe(id, topics[topic].definition))
     }
 
-    /// The answer to a `.describe` effect.
+    /// Handles the result of a `.describe` effect: the statistics of a topic.
     package func described(
         _ id: ReadID, _ result: Result<TopicDescription, Refusal>, into effects: inout [ShardEffect]
     ) {
@@ -277,8 +277,8 @@ extension Shard {
         return nil
     }
 
-    /// Returns the reason why there is no room for another topic. Above `limit`, only admins and the owners of few
-    /// topics get one.
+    /// Returns the reason why there is no room for another topic; nil if there is room. Once the cluster has `limit`
+    /// topics, a new topic is allowed only for admins, and for owners who have few topics.
     private func capacityRefusal(limit: Int, owner: String, _ principal: Principal) -> Refusal? {
         guard topics.count >= limit else { return nil }
         let own = access.isAdmin(principal) ? 0 : topics.countsOfOwners[owner, default: 0]
@@ -287,7 +287,8 @@ extension Shard {
         return .unavailable("the cluster has \(topics.count) topics and cannot create more: delete unused topics")
     }
 
-    /// Returns the reason why a retention is invalid. A limit of 0 would drop every message at once.
+    /// Returns the reason why a retention is invalid; nil if it is valid. A limit of 0 is invalid, because it would
+    /// drop every message at once.
     private static func retentionRefusal(_ retention: Retention) -> Refusal? {
         let limits = [("messages", retention.messages), ("bytes", retention.bytes), ("seconds", retention.seconds)]
         guard let wrong = limits.first(where: { $0.1 == 0 }) else { return nil }
@@ -308,14 +309,15 @@ extension Shard {
         switch result {
         case .failure(let refusal): refuse(action, refusal, reference, sessionIndex, &turn)
         case .success(let write):
-            // Recorded now and not with the reply, because the topic changes even if the client disconnects before the
-            // reply.
+            // Record the action now, and not when the reply is sent. The topic changes even if the client disconnects
+            // before the reply.
             record(action, sessionIndex, &turn)
             sessions[sessionIndex].deferReply()
             awaitDurability(
                 .stored, write.sequence, .reply(reply(write.definition)), connection, reference, &turn)
         }
-        // Deliver the mailbox even after a failure. The cause may be a topic change that this loop has not applied yet.
+        // Process the records in the mailbox even after a failure. The failure may be caused by a topic change that
+        // this loop has not applied yet.
         deliver(ledger.drainMailbox(), &turn)
     }
 }

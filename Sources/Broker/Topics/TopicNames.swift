@@ -69,8 +69,8 @@ struct TopicNames {
                 return false
             }
         }
-        // For the filter "a/#", this lower bound sorts just before "a/". Swift can misorder a string and its prefix if
-        // they use different code points for the same text, so the bound must not be a prefix of the names.
+        // For the filter "a/#", start the search at a string that sorts just before "a/". Starting at "a/" itself is
+        // not safe. Swift can sort a name before its own prefix if the two use different code points for the same text.
         let first = parent.map { $0.text + ".\u{10FFFF}" } ?? ""
         let end = parent.map { $0.text + "0" }  // "0" is what follows "/"
         var lookedAt = last

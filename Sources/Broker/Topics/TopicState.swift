@@ -2,7 +2,8 @@ import Model
 
 /// What one event loop knows about a topic.
 ///
-/// Every loop has this for every topic, so it must stay small. What only topics with readers need is in `Audience`.
+/// Every loop has this for every topic, so it must stay small. Data that is needed only while a topic has readers is
+/// kept in `Audience`.
 struct TopicState {
     var definition: TopicDefinition
     /// nil while nobody on this loop reads the topic.
@@ -38,8 +39,8 @@ struct TopicState {
         isRestricted = definition.name.text == ScheduleReport.topic
     }
 
-    /// Whether this loop has delivered every message up to `cursor`. Ignores runs that the cursor marks as completely
-    /// read.
+    /// Whether this loop has delivered every message up to `cursor`. Partitions that a summary entry of the cursor
+    /// covers are ignored.
     func covers(_ cursor: Cursor) -> Bool {
         cursor.offsets.allSatisfy { $0.value <= delivered[$0.key] || cursor.isComplete($0.key) }
     }
@@ -93,7 +94,8 @@ extension TopicState {
 
     var hasSelective: Bool { audience?.value.selective.isEmpty == false }
 
-    /// The offsets of silent messages that have not yet been reported to the receivers in `list`.
+    /// The offsets of messages that were not delivered, such as duplicates. The receivers in `list` have not been told
+    /// about these offsets yet.
     var silent: Cursor {
         get { audience?.value.silent ?? Cursor() }
         _modify { yield &editedAudience.silent }

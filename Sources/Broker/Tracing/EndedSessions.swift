@@ -3,7 +3,7 @@ import Model
 /// When and why a client's connection ended.
 package struct SessionEnd: Equatable, Sendable {
     package let time: WallTime
-    /// The reason as text for operators. It follows the words "it ended:".
+    /// The reason as text for operators. It is shown after the words "it ended:".
     package let reason: String
 
     package init(at time: WallTime, because reason: String) {

@@ -3,7 +3,7 @@ import Model
 /// The users who are connected to one event loop. Every loop sends its list to the other nodes, so that they can report
 /// who was connected to a node that has failed.
 package struct UserList: Equatable, Sendable {
-    /// The origin of the loop's node.
+    /// The id and epoch of the loop's node.
     package let origin: Origin
     package let loop: Int
     package let names: [String]
@@ -42,8 +42,8 @@ struct KnownUsers {
         lists[loop] = list
     }
 
-    /// Returns the origins that lack this version of the loop's user list, sorted, and marks the version as sent to
-    /// them.
+    /// Returns the origins that have not been sent this version of the loop's user list, sorted. Also records that they
+    /// now have this version.
     mutating func takeOutdated(_ runs: Set<Origin>, version: UInt64) -> [Origin] {
         let outdated = runs.filter { sent[$0] != version }.sorted { $0.node < $1.node }
         if sent.count > runs.count { sent = sent.filter { runs.contains($0.key) } }

@@ -2,7 +2,8 @@ import Model
 
 extension TopicFilter {
     /// Whether the user probably meant this filter to match the topic. An exact filter qualifies if it looks like a
-    /// misspelling of the name. A wildcard filter qualifies if its literal prefix matches but the rest does not.
+    /// misspelling of the name. A wildcard filter qualifies if it matches the name only up to the first wildcard, such
+    /// as `a/+` for `a/b/c`.
     func isNear(_ name: TopicName) -> Bool {
         guard exact == nil else { return TopicName.areNear(text, name.text) }
         return !matches(name) && (literalParent.map { name.text.hasPrefix($0.text + "/") } ?? false)
@@ -10,7 +11,8 @@ extension TopicFilter {
 }
 
 extension TopicName {
-    /// Whether one name could be a misspelling of the other. Ignoring case, they differ in at most two adjacent bytes.
+    /// Whether one name could be a misspelling of the other. This is the case if they differ in at most two adjacent
+    /// bytes, ignoring case.
     static func areNear(_ one: String, _ other: String) -> Bool {
         guard one != other, abs(one.utf8.count - other.utf8.count) <= longestSlip else { return false }
         let (left, right) = (Array(one.lowercased().utf8), Array(other.lowercased().utf8))

@@ -96,8 +96,8 @@ extension Shard {
                 guard let id = NodeID(member.id), id != own else { continue }
                 let (trouble, before) = (member.trouble, trace.members[id]?.trouble)
                 trace.members[id] = (member.name, trouble, member.lag ?? 0)
-                // When tracing a user, wait for the live nodes to answer. Only then is it clear whether a failed node
-                // is relevant.
+                // If a user is traced, report a failed node only after the live nodes have answered. Until then, it is
+                // not clear whether the failed node matters for this user.
                 if trouble != before, trace.isReady || trace.command.subject.user == nil {
                     trace.append([nodeEvent(id, trace, at: turn.now)])
                 }

@@ -93,7 +93,8 @@ extension Shard {
     private func closed(_ entry: EndedSessions.Entry, _ name: TopicName?) -> TraceEvent {
         let client = TraceEvent.Client(user: entry.user, session: "")
         let isSubscriber = name.map { name in entry.filters.contains { $0.matches(name) } } ?? true
-        // The stored filter list may be truncated. If so, it cannot prove that the session was not subscribed.
+        // The stored list of filters may be truncated. In that case, the session may have been subscribed even though
+        // no filter in the list matches.
         let isKnown = isSubscriber || entry.filters.count < SessionSummary.filterLimit
         let words =
             isSubscriber ? "" : "; it had subscribed to \(Self.words(for: entry.filters, of: entry.filters.count))"
@@ -280,7 +281,7 @@ extension Shard {
         turn.schedule(.receipts, at: tracing.receipts.nextDue)
     }
 
-    /// The answer to a `.ping` effect.
+    /// Handles the result of a `.ping` effect: the client has answered the ping.
     package func pingAnswered(
         _ connection: ConnectionID, _ number: UInt64, at now: Now, into effects: inout [ShardEffect]
     ) {
@@ -291,7 +292,8 @@ extension Shard {
         let time = turn.now.wall
         tell(passed, &turn) { check in
             guard check.event.kind == .delivery else { return check.event }
-            // The pong says nothing about a message that was still queued, because it had not been written yet.
+            // If the message was still queued, it had not been written before the ping. The pong then does not prove
+            // that the client has read it.
             guard check.event.outcome == .sent else { return nil }
             var event = check.event
             (event.outcome, event.time) = (.received, time)
@@ -300,7 +302,7 @@ extension Shard {
         if !tracing.receipts.unpinged.isEmpty { turn.schedule(.receipts, at: turn.now.monotonic) }
     }
 
-    /// The answer to a `.measureOutput` effect.
+    /// Handles the result of a `.measureOutput` effect: how much output is queued for a client.
     package func outputMeasured(
         _ connection: ConnectionID, _ state: OutputState, at now: Now, into effects: inout [ShardEffect]
     ) {
@@ -332,7 +334,8 @@ extension Shard {
         tell(tracing.receipts.remove(connection), &turn) { _ in nil }
     }
 
-    /// Reports the results of checks. A trace is ready when all the checks that it is waiting for have completed.
+    /// Reports the results of receipt checks, which test whether clients are reading. A trace becomes ready when its
+    /// last awaited check has completed.
     private func tell(
         _ checks: [ReceiptChecks.Check], _ turn: inout Turn, event: (ReceiptChecks.Check) -> TraceEvent?
     ) {
@@ -357,7 +360,7 @@ extension Shard {
             let check = ReceiptChecks.Check(trace: tracing.watches[index].id, event: event, begin: turn.now.monotonic)
             _ = tracing.receipts.append(check, of: connection)
         }
-        // The ping must follow the message, which is written after this turn.
+        // The ping must follow the message, which is written only at the end of this iteration of the event loop.
         if tracing.receipts.count > before { turn.schedule(.receipts, at: turn.now.monotonic) }
     }
 
@@ -544,7 +547,8 @@ extension Shard {
         return event
     }
 
-    /// Describes a session for operators. A branch is shown with the connection of its main session.
+    /// Describes a session for operators. An additional session (a branch) is shown with the connection of its main
+    /// session.
     private func client(_ sessionIndex: SessionIndex) -> TraceEvent.Client {
         let session = sessions[sessionIndex]
         let location = TraceEvent.Client.Location(

@@ -144,7 +144,7 @@ package struct TraceSubject: Equatable, Sendable {
 
 /// Identifies a trace. The event loop to which the operator is connected assigns the number.
 package struct TraceID: Hashable, Sendable {
-    /// The origin of the operator's node.
+    /// The id and epoch of the operator's node.
     package let origin: Origin
     package let loop: Int
     package let number: UInt64
@@ -185,8 +185,8 @@ package struct TraceReport: Equatable, Sendable {
     package var leftOut: UInt64 = 0
     package let node: NodeID
     package let loop: Int
-    /// The number of event loops on the node. It is set only in the last report that answers an `explains` order, and
-    /// is 0 in all other reports.
+    /// The number of event loops on the node. A loop sets it only in its last report for an order with `explains`. In
+    /// all other reports it is 0.
     package var loops = 0
 
     package init(id: TraceID, events: [TraceEvent], leftOut: UInt64 = 0, node: NodeID, loop: Int, loops: Int = 0) {

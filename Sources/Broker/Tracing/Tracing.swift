@@ -21,7 +21,8 @@ struct Tracing {
     var refusals = RefusedSubscriptions()
     /// Who is connected to the other nodes.
     var users = KnownUsers()
-    /// For each trace order that asks for the state of subscribers, the number of receipt checks still pending.
+    /// For each trace that has asked for the state of subscribers: how many clients must still be checked to see
+    /// whether they are reading.
     var unexplained: [TraceID: Int] = [:]
 
     /// Whether any trace needs events from this loop.
@@ -198,8 +199,8 @@ struct Trace {
 
     /// The next events for the client; nil if the client is not ready or there are no events.
     ///
-    /// - Parameter isDue: whether this is the periodic call. If nothing was sent since the previous periodic call, it
-    ///   returns an empty reply as a keepalive.
+    /// - Parameter isDue: whether this is the periodic call. If it is, and nothing was sent since the previous periodic
+    ///   call, the method returns an empty reply as a keepalive.
     mutating func next(isDue: Bool = false, at time: WallTime, node: String) -> Reply? {
         defer { if isDue { isSilent = true } }
         guard isRead, !waiting.isEmpty || leftOut > 0 || isOver || isDue && isSilent else { return nil }
