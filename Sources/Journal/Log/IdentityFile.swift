@@ -46,8 +46,8 @@ package struct IdentityFile: Equatable, Sendable {
             Self.fileName, with: SealedFile.seal(writer.bytes, magic: Self.magic, version: Self.version), in: storage)
     }
 
-    /// Starts a new run of the node: creates the node id if the directory is new, picks an epoch later than all earlier
-    /// ones, and syncs both.
+    /// Prepares the identity for a new process of the node. Creates the node id if the directory is new, chooses an
+    /// epoch that is higher than all earlier epochs, and syncs the id and the epoch to disk.
     package static func beginRun(
         in storage: any Storage, at start: WallTime, random: inout some RandomNumberGenerator
     ) throws(LogError) -> IdentityFile {

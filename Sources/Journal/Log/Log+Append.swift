@@ -1,8 +1,8 @@
 import Model
 
 extension Log {
-    /// Appends sequenced records in local sequence order. Records of memory topics are kept in memory; all others are
-    /// written to disk.
+    /// Appends records, which must be in the order of their local sequence numbers. Records of memory topics are kept
+    /// in memory; all others are written to disk.
     ///
     /// Either the whole batch is appended or nothing. After an error the caller can retry with the same batch.
     package mutating func append(_ batch: [Sequenced]) throws(StorageError) {
@@ -103,8 +103,9 @@ extension Log {
     ) {
         segments[number].add(record, sequence: sequence)
         vector.advance(record.origin, record.slot, to: record.position)
-        // This node could accept the record only after receiving the origin's system records up to `record.seen`. Count
-        // them as received, even if some have been damaged since.
+        // The record depends on its origin's system records (changes to topics and members) up to `record.seen`. This
+        // node must have had those records when it accepted this record. Count them as received, even if some of them
+        // have been damaged since then.
         if record.position > 0 { vector.advance(record.origin, .system, to: record.seen) }
         epochs.observe(record.origin, at: record.time)
         switch record.body {
@@ -137,7 +138,8 @@ extension Log {
         holeAfter: UInt64?
     ) {
         let key = TopicGeneration(name: message.topic, generation: message.generation)
-        // Deleting a generation removes its index. So check the registry for a deletion only if there is no index.
+        // A deleted generation of a topic has no index. If there is an index, the generation still exists, and there is
+        // no need to check the registry.
         if let topic = topics.index(forKey: key) {
             let isNew = topics[valueAt: topic].append(
                 message, of: record, sequence: sequence, segment: number, position: position, size: size,
@@ -155,7 +157,8 @@ extension Log {
         guard let message = sequenced.record.message else { return }
         let key = TopicGeneration(name: message.topic, generation: message.generation)
         guard let index = topics.index(forKey: key) else {
-            // Deleting a generation removes its index. So check the registry for a deletion only if there is no index.
+            // A deleted generation of a topic has no index. If there is an index, the generation still exists, and
+            // there is no need to check the registry.
             guard registry.ended(message.topic) < message.generation else { return }
             topics[key] = MessageIndex(deduplication: deduplication, ring: RecordRun())
             return keepInMemory(sequenced)
@@ -197,7 +200,8 @@ extension Log {
         if let name { dropEnded(name) }
     }
 
-    /// Drops the indexes of a topic's deleted generations.
+    /// Drops the indexes of a topic's deleted generations. A topic gets a new generation each time it is deleted and
+    /// created again.
     mutating func dropEnded(_ name: TopicName) {
         let ended = registry.ended(name)
         guard ended > 0 else { return }
@@ -212,13 +216,14 @@ extension Log {
         }
     }
 
-    /// Subtracts a dropped message from the live bytes of its segment.
+    /// Subtracts the size of a dropped message from the `liveBytes` of its segment.
     mutating func markDead(_ entry: Entry) {
         guard entry.segment > 0, entry.flags.isDisjoint(with: [.expired, .damaged]) else { return }
         segments.subtractLiveBytes(Int(entry.size), from: entry.segment)
     }
 
-    /// Skips journal positions that no node has any more, so that the journal can continue after them.
+    /// Skips a range of journal positions whose records no longer exist on any node. The journal then continues after
+    /// the range.
     package mutating func skip(_ run: AbsentRun) {
         vector.advance(run.origin, run.slot, to: run.to)
         epochs.observe(run.origin, at: .zero)

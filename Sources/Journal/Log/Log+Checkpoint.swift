@@ -3,7 +3,7 @@ import Model
 extension Log {
     /// Writes and syncs a checkpoint, then deletes the previous one.
     ///
-    /// The log is synced first, so recovery never truncates records that a checkpoint counts as appended.
+    /// The log is synced first. Otherwise a crash could lose records that the checkpoint already counts.
     package mutating func writeCheckpoint() throws(StorageError) {
         try syncNow()
         let (name, bytes) = (Checkpoint.name(of: appendedThrough), checkpoint(durable: durable).encode())
@@ -13,7 +13,7 @@ extension Log {
 
     /// Builds a checkpoint of the current state.
     ///
-    /// - Parameter durable: the location in the log up to which everything is synced by the time the checkpoint is
+    /// - Parameter durable: a location in the log. Everything before it must be synced before the checkpoint is
     ///   written.
     func checkpoint(durable: LogLocation) -> Checkpoint {
         var checkpoint = Checkpoint()
@@ -24,8 +24,8 @@ extension Log {
         checkpoint.lastSequence = appendedThrough
         checkpoint.durable = durable
         for key in topics.keys.sorted(by: { ($0.name, $0.generation) < ($1.name, $1.generation) }) {
-            // Skip memory topics. Check the registry too, because a disk topic also has a ring buffer if two nodes
-            // created the topic with different durability.
+            // Skip memory topics. A ring buffer alone does not identify a memory topic, so check the registry too. A
+            // disk topic also has a ring buffer if two nodes created the topic with different durability.
             guard let topic = topics[key], topic.ring == nil || registry.topic(key.name)?.durability == .disk else {
                 continue
             }

@@ -6,8 +6,9 @@ extension Log {
     /// After a clean ``close()`` the saved indexes are loaded. Otherwise every segment is read, an unfinished write at
     /// the end is truncated, damaged parts are skipped, and the indexes are rebuilt.
     ///
-    /// - Parameter now: the current time, used to limit ``Recovered/recent`` to one duplicate window. The window is
-    ///   measured back from the newest message that is not dated in the future. Pass nil for no age limit.
+    /// - Parameter now: the current time. ``Recovered/recent`` keeps only the messages of one duplicate window, which
+    ///   ends at the newest message. Messages with a time after `now` cannot be the end of that window. Pass nil for no
+    ///   age limit.
     package static func open(
         _ storage: any Storage, settings: LogSettings = LogSettings(), at now: WallTime? = nil
     ) throws(LogError) -> (log: Log, recovered: Recovered) {
@@ -21,7 +22,8 @@ extension Log {
 struct Recovery {
     var log: Log
     var recovered = Recovered()
-    /// The furthest location that the checkpoint or a valid batch header reports as durable.
+    /// The location up to which the log is known to be durable, according to the checkpoint and the valid batch
+    /// headers.
     var durable = LogLocation.start
     /// The last local sequence before the most recent damage; nil if no damage was found.
     var holeAfter: UInt64?
@@ -29,7 +31,7 @@ struct Recovery {
     var readThrough: UInt64 = 0
     /// The first local sequence of each segment whose file is missing.
     var missing: Set<UInt64> = []
-    /// Why a record could not be decoded although its checksum was right.
+    /// The error for a record that has a correct checksum but could not be decoded.
     var refusal: FormatError?
     let now: WallTime?
 
@@ -118,8 +120,8 @@ struct Recovery {
         }
     }
 
-    /// Finds how far the log is known to be synced. Each batch header records this location, and it never decreases. So
-    /// it is enough to read the last segment that contains a batch.
+    /// Finds how far the log is known to be synced. Each batch header stores how far the log was synced when the batch
+    /// was written. This location only moves forward, so it is enough to read the last segment that contains a batch.
     private mutating func findDurable(_ segments: [UInt64]) throws(LogError) {
         for firstSequence in segments.reversed() {
             let bytes = try contents(of: firstSequence)
@@ -142,8 +144,8 @@ struct Recovery {
 
     mutating func trimRecent() {
         if let now {
-            // Measure the window from the newest message instead of from `now`. Otherwise, a clock that is ahead would
-            // discard the ids of messages published just before the restart.
+            // Measure the window from the newest message instead of from `now`. Otherwise, if the clock is ahead, the
+            // messages published just before the restart would seem too old, and their ids would be discarded.
             let newest = recovered.recent.lazy.map(\.time.wall).filter { $0 <= now }.max() ?? now
             let oldest = (newest - log.settings.duplicateWindow).milliseconds
             recovered.recent.removeAll { $0.time.wall.milliseconds < oldest }

@@ -3,9 +3,9 @@ import Model
 /// The state of one scan.
 private struct ScanProgress {
     var chunk: JournalChunk
-    /// The journal position that the scan has reached in each slot.
+    /// The position that the scan has reached in each of the origin's journals, indexed by slot.
     var positions: [UInt64]
-    /// The segment in which the scan found new damage. The chunk stops before it.
+    /// The segment in which the scan found new damage. The scan's result ends before the damage.
     var suspect: UInt32?
 }
 
@@ -14,14 +14,15 @@ extension Log {
     /// stopped.
     static let scanBudget = 1 << 20
 
-    /// Reads one origin's records in log order, together with the ranges of journal positions that no longer exist.
+    /// Reads the records that one origin (one process of a node) wrote, in log order. The result also lists the ranges
+    /// of journal positions whose records no longer exist.
     package mutating func scan(_ scan: JournalRead) throws(StorageError) -> JournalChunk {
         try chunk(for: scan) { [storage] segment, position, length throws(StorageError) in
             try SegmentStep(of: segment, at: position, length: length, in: storage)
         }
     }
 
-    /// Like ``scan(_:)``, but without disk access. The chunk ends where the buffer ends.
+    /// Like ``scan(_:)``, but reads from `buffer` instead of the disk. The returned chunk ends where the buffer ends.
     package mutating func scan(_ scan: JournalRead, from buffer: ScanBuffer?) throws(StorageError) -> ScanOutcome {
         var ticket: ScanTicket?
         var hasStarted = false
@@ -34,7 +35,7 @@ extension Log {
         return ticket.map(ScanOutcome.needsDisk) ?? .chunk(chunk)
     }
 
-    /// A function that reads a part of a segment. If it returns nil, the chunk ends there.
+    /// A function that reads a part of a segment. If it returns nil, the scan stops before that part.
     private typealias StepSource = (Segment, _ position: Int, _ length: Int) throws(StorageError) -> SegmentStep?
 
     private mutating func chunk(for scan: JournalRead, from source: StepSource) throws(StorageError) -> JournalChunk {
@@ -108,7 +109,7 @@ extension Log {
         return true
     }
 
-    /// Reads the origin from an encoded record, where it follows the version and the kind.
+    /// Reads the origin from an encoded record. The origin is the third field, after the version and the kind.
     static func origin(of bytes: [UInt8], _ range: Range<Int>) -> Origin? {
         guard range.count >= 18 else { return nil }
         return bytes.withUnsafeBytes { bytes in
@@ -118,8 +119,10 @@ extension Log {
         }
     }
 
-    /// Adds a record to the chunk, preceded by any absent positions. Returns false if the scan must stop: the chunk is
-    /// full, the requested range has ended, or earlier records are awaiting repair.
+    /// Adds a record to the chunk. If earlier positions are missing, reports them as absent first.
+    ///
+    /// Returns false if the scan must stop: the chunk is full, the requested range has ended, or earlier records are
+    /// awaiting repair.
     private func addRecord(
         _ sequenced: Sequenced, of scan: JournalRead, into progress: inout ScanProgress, left: inout Int
     ) -> Bool {
@@ -138,8 +141,9 @@ extension Log {
         let cost = 64 + record.payloadCount
         guard cost <= left || progress.chunk.items.isEmpty else { return false }
         if scan.run == nil {
-            // The receiver rejects a record until it has all system records that the record depends on. So absent
-            // system positions must come first.
+            // A record depends on earlier system records (changes to topics and members). The receiving node rejects
+            // the record until it has received those records or knows that they are absent. So report absent system
+            // records first.
             guard addAbsent(scan.origin, .system, through: record.seen, to: &progress),
                 addAbsent(scan.origin, record.slot, through: record.position - 1, to: &progress)
             else { return false }
@@ -151,7 +155,8 @@ extension Log {
         return true
     }
 
-    /// Reports positions up to `position` as absent. Returns false if some of them may still be repaired.
+    /// Adds a note to the chunk that the records up to `position` are absent: this log no longer has them. Returns
+    /// false if some of these records may still be repaired.
     private func addAbsent(
         _ origin: Origin, _ slot: Slot, through position: UInt64, to progress: inout ScanProgress
     ) -> Bool {
@@ -159,7 +164,7 @@ extension Log {
         guard progress.positions[index] < position else { return true }
         let run = AbsentRun(origin: origin, slot: slot, from: progress.positions[index] + 1, to: position)
         if let recoverable = repairs.firstRecoverable(origin, slot, from: run.from, to: run.to) {
-            // Move the next scan back to the local sequence where the repaired records will be inserted.
+            // Make the next scan start early enough to find the repaired records once they are inserted.
             progress.chunk.next = min(progress.chunk.next, recoverable)
             progress.chunk.isHeldUp = true
             return false

@@ -28,7 +28,7 @@ extension Log {
         return ticket
     }
 
-    /// A ticket that covers everything appended so far.
+    /// Describes a sync that covers everything appended so far.
     func syncTicket() -> SyncTicket {
         let synced = segments.all.lastIndex { LogLocation(segment: $0.firstSequence, length: $0.size) <= durable }
         let unsynced = segments.all.dropFirst(synced.map { $0 + 1 } ?? 0)
@@ -37,7 +37,7 @@ extension Log {
             through: appendedThrough)
     }
 
-    /// Must be called when the sync of a ticket has succeeded.
+    /// Must be called when the sync that `ticket` describes has succeeded.
     package mutating func synced(_ ticket: SyncTicket) {
         syncProgress.markIdle()
         markDurable(ticket)

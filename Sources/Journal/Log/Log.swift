@@ -1,6 +1,7 @@
 import Model
 
-/// All records of a node in the order in which it sequenced them: append-only segment files and the indexes over them.
+/// Stores all records of a node, in the order of their local sequence numbers. The log consists of append-only files,
+/// called segments, and their indexes.
 ///
 /// The log is a value without threads or clocks. Its owner appends, reads and runs compaction. The owner can sync on
 /// another thread: ``nextSync()`` returns what to sync, and ``synced(_:)`` reports that the sync is done.
@@ -10,12 +11,14 @@ package struct Log: Sendable {
     var segments = Segments()
     var topics = CompactDictionary<TopicGeneration, MessageIndex>()
     var cache = RecordCache()
-    /// The index that every disk topic starts with. Its copies share memory.
+    /// The empty index that every disk topic starts with. A topic shares the memory of this index until its own index
+    /// changes.
     var emptyIndex: MessageIndex
-    /// Finds the first recent message with an id, so that a restart need not read the whole log.
+    /// Finds where the recent messages with an id begin in the log, so that a restart does not have to read the whole
+    /// log.
     var recentIDs = MessageIDTimeIndex()
     var ringUsage = RingUsage()
-    /// The registry with all records in the log applied.
+    /// The registry (topics, members and schedules) that results from applying all records in the log.
     package internal(set) var registry = Registry()
     /// The last appended position of every journal.
     package internal(set) var vector = VersionVector()

@@ -10,7 +10,7 @@ package struct Recovered: Sendable {
     package var heads: [TopicName: Cursor] = [:]
     /// The time of each node's newest record.
     package var lastTimes: [NodeID: HybridTime] = [:]
-    /// Messages with an id within the duplicate window, ordered by local sequence.
+    /// The messages that have an id and are within the duplicate window, ordered by local sequence number.
     package var recent: [RecentMessage] = []
     /// The newest version of every row, by table and key.
     package var rows: [TopicGeneration: [String: RowHead]] = [:]
@@ -21,7 +21,7 @@ package struct Recovered: Sendable {
     package var truncated: LogHole?
     /// Checkpoints and other small files that could not be read.
     package var damagedFiles: [String] = []
-    /// The highest forgotten epoch of each node.
+    /// For each node, the highest epoch that the log has removed from its indexes.
     package var forgotten: [NodeID: Epoch] = [:]
     /// The number of records in the log.
     package var records = 0

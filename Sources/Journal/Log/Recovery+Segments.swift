@@ -61,7 +61,8 @@ extension Recovery {
         return isWhole
     }
 
-    /// Marks the end of the last segment as damaged if the next segment's header says that the file was longer.
+    /// Detects a truncated segment. If the next segment's header says that the previous file was longer, marks the
+    /// missing end of that file as damaged.
     private mutating func markTruncated(before location: LogLocation) {
         guard let last = log.segments.active, last.firstSequence == location.segment,
             !last.isRewritten, last.size < location.length, isDurable(location.segment, location.length - 1)
@@ -108,7 +109,8 @@ extension Recovery {
                 }
                 indexPending(&pending, in: number)
                 addHole(range, in: number)
-                // If the damage extends past the durable location, truncate the log at that location.
+                // If the damage continues into the part that was never synced, truncate the log where the synced part
+                // ends.
                 if range.upperBound == end, !isDurable(firstSequence, end - 1) {
                     return endLog(at: max(durable.length, start), of: end, pending: &pending, in: number)
                 }

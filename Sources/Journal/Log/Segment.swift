@@ -2,16 +2,17 @@ import Model
 
 /// What the log keeps in memory about one segment file.
 package struct Segment: Sendable {
-    /// The segment's number, from 1; valid until the indexes are rebuilt. Numbers ascend with `firstSequence`.
+    /// The segment's number, starting at 1. It is valid until the indexes are rebuilt. A segment with a higher
+    /// `firstSequence` has a higher number.
     package let number: UInt32
-    /// The sequence in the file's name. No record in the file has a lower one.
+    /// The local sequence number in the file's name. No record in the file has a lower number.
     package let firstSequence: UInt64
     package let name: String
     package var size: Int
     /// The bytes of frames whose messages are still retained.
     package var liveBytes = 0
-    /// The total size of the system records in bytes. They do not prevent the segment's deletion, because a checkpoint
-    /// preserves their effect.
+    /// The total size of the system records (changes to topics and members) in bytes. The segment can be deleted even
+    /// if it has such records, because a checkpoint preserves their effect.
     var systemBytes = 0
     var lastSequence: UInt64 = 0
     private(set) var recordCount = 0
@@ -19,7 +20,8 @@ package struct Segment: Sendable {
     private(set) var positions = VersionVector()
     /// The lowest position of each journal in this segment; 0 for none.
     private(set) var firstPositions = VersionVector()
-    /// A sparse index: the first sequence and the file position of one batch per 64 KiB.
+    /// A sparse index with one entry per 64 KiB of the file. An entry holds a batch's first local sequence number and
+    /// its file position.
     private(set) var marks: [(sequence: UInt64, position: Int)] = []
     /// Damaged byte ranges of the file, ascending.
     var holes: [Range<Int>] = []

@@ -58,7 +58,7 @@ package struct Segments: Sendable {
         indexes = Dictionary(uniqueKeysWithValues: zip(order, 0...))
     }
 
-    /// Subtracts a dropped message from a segment's live bytes. Does nothing if the segment was deleted.
+    /// Subtracts the size of a dropped message from a segment's `liveBytes`. Does nothing if the segment was deleted.
     package mutating func subtractLiveBytes(_ size: Int, from number: UInt32) {
         if let index = index(of: number) { all[index].liveBytes -= size }
     }

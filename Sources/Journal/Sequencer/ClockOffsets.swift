@@ -19,9 +19,9 @@ struct ClockOffsets: Sendable {
         offsets[node] = wall.milliseconds.subtractingWithSaturation(clock.milliseconds)
     }
 
-    /// Converts an origin's time to this node's clock.
+    /// Converts a time from the clock of the node `origin` to this node's clock.
     ///
-    /// If the origin has not reported its clock, the known offset closest to zero is used.
+    /// If that node has not reported its clock, this method uses the known offset that is closest to zero.
     func localTime(of time: HybridTime, from origin: Origin) -> HybridTime {
         if origin == own { return time }
         let offset = offsets[origin.node] ?? offsets.values.min { $0.magnitude < $1.magnitude } ?? 0

@@ -52,8 +52,8 @@ package struct LoopMailboxes: Sendable {
 
     /// Removes at most `count` of the records queued for a loop.
     ///
-    /// - Returns: the records, and whether more are left. If so, the loop must call this method again on its own. New
-    ///   records wake a loop only if its mailbox was empty.
+    /// - Returns: the records, and whether more are left. If more are left, the loop must call this method again
+    ///   without waiting for a wakeup. New records wake a loop only if its mailbox was empty.
     package mutating func drain(_ loop: Int, atMost count: Int) -> (batch: [Sequenced], hasMore: Bool) {
         let (start, total) = (boxes[loop].start, boxes[loop].records.count)
         guard total - start > count else { return (drain(loop), false) }

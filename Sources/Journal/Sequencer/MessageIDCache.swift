@@ -3,14 +3,15 @@ import Model
 
 /// The message ids seen within the duplicate window, used to detect repeated publishes. Bounded by age and count.
 ///
-/// Ids are evicted in order of arrival, measured by this node's clock. So a message wrongly dated in the future does
-/// not evict other ids.
+/// The age of an id is measured from its arrival, by this node's clock, and the oldest ids are evicted first. A message
+/// with a wrong timestamp in the future therefore cannot make other ids expire.
 struct MessageIDCache {
-    /// A message that duplicates are compared with.
+    /// A remembered message. Later messages with the same key are its duplicates.
     private struct Known {
         var receipt: Receipt
         let arrival: HybridTime
-        /// The local sequence of this node's own copy, if another origin published the message first.
+        /// Set if another origin published the message first and this node then stored a copy of its own: the local
+        /// sequence number of that copy.
         var duplicate: UInt64?
     }
 
@@ -35,13 +36,13 @@ struct MessageIDCache {
         return min(settings.window, .milliseconds(now.wall.milliseconds - lastEviction.wall.milliseconds))
     }
 
-    /// Looks up a message by key. Returns nil unless its timestamp is within the duplicate window of `time`.
+    /// Returns the message with this key if its timestamp is within the duplicate window of `time`; otherwise nil.
     func find(_ key: RepeatKey, near time: HybridTime) -> Receipt? {
         guard let known = messages[key], known.receipt.time.isWithin(settings.window, of: time) else { return nil }
         return known.receipt
     }
 
-    /// Looks up a message by key. Returns nil unless its arrival time is within the duplicate window of `now`.
+    /// Returns the message with this key if it arrived within the duplicate window of `now`; otherwise nil.
     func find(_ key: RepeatKey, arrivedNear now: HybridTime) -> Receipt? {
         guard let known = messages[key], known.arrival.isWithin(settings.window, of: now) else { return nil }
         return known.receipt
@@ -50,7 +51,8 @@ struct MessageIDCache {
     /// Whether two times are close enough to belong to copies of the same message.
     func isNear(_ time: HybridTime, _ other: HybridTime) -> Bool { time.isWithin(settings.window, of: other) }
 
-    /// The local sequence of this node's own copy of a message that another origin published first.
+    /// If another origin published the message first and this node stored a copy of its own, returns the local sequence
+    /// number of that copy.
     func duplicate(of key: RepeatKey) -> UInt64? { messages[key]?.duplicate }
 
     mutating func setDuplicate(of key: RepeatKey, sequence: UInt64) { messages[key]?.duplicate = sequence }

@@ -7,10 +7,10 @@ struct RowHeads: Sendable {
     private var tables: [TopicGeneration: [String: RowHead]]
     /// The number of rows, including deleted ones.
     private(set) var count: Int
-    /// The maximum number of rows, without the reserve.
+    /// The maximum number of rows. Publishers can exceed it by a small reserve: see ``SequencerSettings/rows``.
     private let limit: Int
-    /// How many rows each publisher has added above the limit. Stored rows are indexed without their publishers, so
-    /// these counts begin again at a restart.
+    /// How many rows each publisher has added above the limit. The counts start at zero after a restart, because the
+    /// log's index does not store who published a row.
     private var reserveUse: [String: Int] = [:]
 
     init(_ tables: [TopicGeneration: [String: RowHead]], limit: Int) {
@@ -48,7 +48,8 @@ struct RowHeads: Sendable {
         guard known != nil || hasRoom(for: draft) else { return .failure(.rowLimit(limit)) }
         let readers: RowReaders?
         switch wish.readers {
-        // Subscribers receive the last value with the deletion. Only those who could read the row may see it.
+        // A deletion carries the row's last value to subscribers. Keep the row's readers, so that only they can see
+        // that value.
         case _ where isEnd: readers = known?.readers
         case .changed(let given): readers = given
         case .kept: readers = event == .create ? nil : known?.readers
@@ -60,12 +61,14 @@ struct RowHeads: Sendable {
     }
 
     private func hasRoom(for draft: Draft) -> Bool {
-        // `$consumers` has its own limit. Otherwise, users who fill tables could block the sessions of all other users.
+        // `$consumers` is exempt here, because it has its own limit. Otherwise, a user who fills the tables could
+        // prevent all other users from storing their sessions.
         count < limit || draft.topic == .consumers
             || count - limit < reserve(beyond: limit, forUserWith: reserveUse[draft.publisher, default: 0])
     }
 
-    /// Adds a version. Returns whether it is the newest one, and who could read the version that it replaced.
+    /// Adds a version of a row. Returns whether it is now the newest version, and the users who could read the previous
+    /// version.
     mutating func merge(_ head: RowHead, key: String, by publisher: String, in table: TopicGeneration) -> (
         isNewest: Bool, replaced: FormerReaders
     ) {

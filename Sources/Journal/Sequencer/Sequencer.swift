@@ -1,16 +1,17 @@
 import Model
 
-/// Assigns position, offset, time and local sequence to every record of this node.
+/// Assigns numbers to every record that reaches this node. A new record gets its position in the journal, its offset in
+/// the topic, its time and its local sequence number.
 ///
-/// The sequencer is a plain value, and its owner protects it with a lock. It appends each record to a batch.
-/// Under the same lock, the caller passes the batch to all event loops, the log thread and the control plane, so that
-/// all see the same order.
+/// The sequencer is a plain value, and its owner protects it with a lock. It appends each record to a batch. Under the
+/// same lock, the caller passes the batch to all event loops, the log thread and the control plane, so that all of them
+/// see the same order.
 package struct Sequencer: Sendable {
     /// This node in its current epoch.
     package let origin: Origin
     /// The last assigned local sequence.
     package private(set) var sequence: UInt64
-    /// The last position of every journal that this node has sequenced, synced or not.
+    /// The last position of every journal on this node, including records that are not synced yet.
     package private(set) var vector: VersionVector
     /// The topics and members that this node knows.
     package private(set) var registry: Registry
@@ -59,7 +60,8 @@ package struct Sequencer: Sendable {
         return heads[TopicGeneration(name: name, generation: topic.generation)]?.cursor ?? Cursor()
     }
 
-    /// The last offset of a memory topic's partition; nil if the topic is not in memory or has another generation.
+    /// The last offset of a memory topic's partition; nil if the topic is not a memory topic, or if the partition
+    /// belongs to a different generation of the topic.
     package func highWatermark(of name: TopicName, _ partition: Partition) -> UInt64? {
         guard let topic = registry.topic(name), topic.durability == .memory, topic.generation == partition.generation
         else { return nil }
@@ -71,7 +73,7 @@ package struct Sequencer: Sendable {
         clockOffsets.learn(clock, of: node, at: wall)
     }
 
-    /// The last position in this origin's journal for the given slot.
+    /// The last position in one of this node's own journals. `slot` selects the journal.
     package func head(of slot: Slot) -> UInt64 { vector[origin, slot] }
 
     // MARK: This node's own records
@@ -83,7 +85,7 @@ package struct Sequencer: Sendable {
         guard let topic = registry.topic(draft.topic) else { return .failure(.topicUnknown) }
         let time = clock.next(at: wall)
         let key = draft.repeatKey
-        // A message of a deleted generation no longer counts, so its id can be used again.
+        // If the topic was deleted after the earlier message was published, the id can be used again.
         let known = key.flatMap { find($0, draft, at: time) }
             .flatMap { $0.partition.generation == topic.generation ? $0 : nil }
         if let known, known.partition.origin == origin || !draft.needsOwnRecord {
@@ -102,8 +104,8 @@ package struct Sequencer: Sendable {
             }
         }
         let offset = heads[topicGeneration, default: Heads()].advance(partition)
-        // Use the registry's spelling of the topic name. The draft may use an equivalent Unicode form, which would hash
-        // to a different slot.
+        // Use the registry's spelling of the topic name. The draft may use an equivalent Unicode form with a different
+        // hash, which would put the message into a different journal.
         let message = Message(
             topic: topic.name, generation: topic.generation, offset: offset, event: event, key: draft.key,
             publisher: draft.publisher, source: draft.source, messageID: draft.messageID,
@@ -124,31 +126,33 @@ package struct Sequencer: Sendable {
         return .success(receipt)
     }
 
-    /// Finds the message that a draft duplicates.
+    /// Finds the earlier message of which the draft is a duplicate.
     private func find(_ key: RepeatKey, _ draft: Draft, at time: HybridTime) -> Receipt? {
         if let known = recent.find(key, near: time) { return known }
         // The timestamps may be far apart only because one node's clock is wrong. Try the arrival time instead.
         guard let known = recent.find(key, arrivedNear: time) else { return nil }
         if known.time > time {
-            // The original is dated in the future. If the draft needs its own record, treat it as a new message. A copy
-            // would inherit the future time, and this node's clock would jump to that time after a restart.
+            // The original's timestamp is in the future. If this node must write a record of its own for the draft,
+            // treat the draft as a new message. As a copy, the record would inherit the future timestamp, and this
+            // node's clock would jump to that time after a restart.
             return draft.needsOwnRecord ? nil : known
         }
         let written = clockOffsets.localTime(of: known.time, from: known.partition.origin)
         return recent.isNear(written, time) ? known : nil
     }
 
-    /// The time for this node's own copy of a message. Nodes recognize two messages as copies only if their times are
-    /// close. If this node's clock is too far ahead, the copy gets the original's time plus one tick.
+    /// Chooses the timestamp for this node's own copy of a message. Normally this is the current time. But nodes
+    /// recognize two messages as copies only if their timestamps are close. So if this node's clock is too far ahead,
+    /// the copy gets the original's timestamp plus one tick.
     private func timeOfCopy(of known: Receipt, at time: HybridTime) -> HybridTime {
         recent.isNear(known.time, time) ? time : HybridTime(rawValue: known.time.rawValue.addingWithSaturation(1))
     }
 
-    /// Sequences the creation of a topic, in the lowest generation that is not deleted.
+    /// Sequences the creation of a topic. The topic gets the first generation number after those that were deleted.
     ///
-    /// - Parameter source: for a dead-letter topic, the topic that its messages come from. That topic must still exist
-    ///   in this generation. The new topic gets at least the same generation, so dead letters of different generations
-    ///   are never mixed.
+    /// - Parameter source: for a dead-letter topic, the topic that its messages come from. The source topic must still
+    ///   exist, with the given generation. The new topic's generation is at least that of the source topic, so dead
+    ///   letters from different generations of the source are never mixed.
     package mutating func create(
         _ name: TopicName, kind: TopicDefinition.Kind, durability: TopicDefinition.Durability, owner: String,
         groups: [String], settings: TopicSettings, source: TopicDefinition? = nil, at wall: WallTime,
@@ -185,7 +189,8 @@ package struct Sequencer: Sendable {
         return write(.destroyed(name, generation: topic.generation), at: wall, into: &batch).map { _ in topic }
     }
 
-    /// Sequences the member record of this node. It must be the first record of the epoch.
+    /// Sequences the record that announces this node as a cluster member. It must be the first record that the node
+    /// writes after it starts.
     package mutating func introduce(name: String, at wall: WallTime, into batch: inout [Sequenced]) {
         let member = MemberRecord(node: origin.node, name: name)
         let time = clock.next(at: wall)
@@ -207,8 +212,8 @@ package struct Sequencer: Sendable {
         append(.schedule(change), slot: .system, durability: .disk, time: time, into: &batch)
     }
 
-    /// Sequences a record that makes every node permanently forget the names of deleted topics, including topics
-    /// deleted later. Does nothing if purging is already enabled.
+    /// Sequences a purge record. It makes every node permanently forget the names of deleted topics, now and for all
+    /// future deletions. Does nothing if purging is already enabled.
     package mutating func purge(at wall: WallTime, into batch: inout [Sequenced]) {
         guard !registry.isPurged else { return }
         let time = clock.next(at: wall)
@@ -227,8 +232,8 @@ package struct Sequencer: Sendable {
         return transition?.before.map { .success($0) } ?? .failure(.topicUnknown)
     }
 
-    /// Updates a row from a record. Returns whether the record is now the row's newest version, and who could read the
-    /// replaced version.
+    /// Applies a record to its table row. Returns whether the record is now the row's newest version, and the users who
+    /// could read the previous version.
     private mutating func mergeRow(_ record: Record) -> (isNewest: Bool, replaced: FormerReaders)? {
         guard let message = record.message, message.row != nil, let key = message.key, let head = RowHead(record),
             message.generation > registry.ended(message.topic)
@@ -261,7 +266,8 @@ package struct Sequencer: Sendable {
 
     /// Sequences a peer's record if it is the next one in its journal.
     ///
-    /// A system record without a position comes from a snapshot. It is merged by its time and origin.
+    /// A snapshot of the registry contains system records that have no position. Such a record is merged into the
+    /// registry according to its time and origin.
     ///
     /// - Parameter isSyncDeferred: true if no publisher is waiting for the record to be synced.
     package mutating func admit(
@@ -283,7 +289,8 @@ package struct Sequencer: Sendable {
         return .taken
     }
 
-    /// Skips journal positions that no node has any more. Returns false if they do not follow the last known position.
+    /// Skips a range of journal positions whose records no longer exist on any node. Returns false if the range does
+    /// not continue from the last known position.
     package mutating func skip(_ run: Model.AbsentRun) -> Bool {
         let held = vector[run.origin, run.slot]
         guard run.origin != origin, run.from <= held + 1 else { return run.to <= held }
@@ -394,7 +401,7 @@ package struct Sequencer: Sendable {
         case earlierCopy
     }
 
-    /// Updates the topic's heads and the known message ids. Returns whether the message is delivered.
+    /// Updates the topic's last offsets and the known message ids. Returns whether the message is delivered.
     private mutating func register(_ message: Message, of record: Record, at wall: WallTime) -> Visibility {
         if message.generation <= registry.ended(message.topic) { return .hidden }
         let partition = record.partition(of: message)
@@ -415,8 +422,8 @@ package struct Sequencer: Sendable {
         return .shown
     }
 
-    /// Adds a new topic's last offsets to its transition. Messages from one peer can arrive before another peer's
-    /// record that creates the topic.
+    /// If `transition` creates a topic, adds the last offsets of the messages that the topic already has. A new topic
+    /// can have messages: one peer's messages can arrive before the record with which another peer created the topic.
     private func withHeads(_ transition: TopicTransition) -> TopicTransition {
         guard let after = transition.after, after.generation != transition.before?.generation,
             let heads = heads[TopicGeneration(name: after.name, generation: after.generation)]
@@ -434,7 +441,8 @@ package struct Sequencer: Sendable {
 }
 
 extension Receipt {
-    /// The receipt for a duplicate. `sequence` is the local sequence that its acknowledgement waits for.
+    /// The receipt for a duplicate. The publisher's acknowledgement waits for the record with the local sequence number
+    /// `sequence`.
     fileprivate func asRepeat(sequence: UInt64) -> Receipt {
         Receipt(partition: partition, offset: offset, time: time, sequence: sequence, isRepeat: true)
     }

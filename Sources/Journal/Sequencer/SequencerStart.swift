@@ -12,7 +12,7 @@ package struct SequencerStart: Sendable {
     package var heads = CompactDictionary<TopicGeneration, Heads>()
     /// The latest time of this node's own records, from all its epochs.
     package var time: HybridTime
-    /// Messages with an id within the duplicate window, oldest first.
+    /// The messages that have an id and are within the duplicate window, oldest first.
     package var recent: [RecentMessage]
     /// The newest version of every row, by table and key.
     package var rows: [TopicGeneration: [String: RowHead]] = [:]
@@ -33,9 +33,10 @@ package struct SequencerStart: Sendable {
 
     /// Estimated arrival times of the recent messages.
     ///
-    /// Messages from before this epoch count as arriving at startup, because their age is unknown until the peers
-    /// report their clocks. No estimate is later than the estimate for the next message. This corrects timestamps that
-    /// are wrongly in the future.
+    /// If a message's timestamp is before this process started, the estimate is the start time. The real age of such a
+    /// message is unknown until the peers report their clocks.
+    ///
+    /// Each estimate is then capped at the estimate for the next message. This corrects wrong timestamps in the future.
     var arrivals: [HybridTime] {
         let began = HybridTime(milliseconds: UInt64(clamping: origin.epoch.start.milliseconds))
         var arrivals = recent.map { max($0.time, began) }
@@ -58,7 +59,7 @@ package struct SequencerStart: Sendable {
     }
 }
 
-/// A generation of a topic.
+/// One generation of a topic. A topic that is deleted and created again has the same name but a new generation.
 package struct TopicGeneration: Hashable, Sendable {
     package let name: TopicName
     package let generation: UInt32
@@ -75,8 +76,9 @@ package struct SequencerSettings: Sendable {
     package var window: Duration = .seconds(300)
     /// The maximum number of message ids to remember. The oldest are dropped first.
     package var capacity = 1_000_000
-    /// The maximum number of table rows on this node, including deleted ones. Each user may exceed it by 5%, and all
-    /// users together by 25%. After that, this node refuses to create rows, except in `$consumers`.
+    /// The maximum number of table rows on this node, including deleted ones. Once the limit is reached, each user can
+    /// still add 5% of the limit, and all users together 25%. Beyond that, this node refuses to create rows, except in
+    /// `$consumers`.
     package var rows = 1_000_000
 
     package init() {}

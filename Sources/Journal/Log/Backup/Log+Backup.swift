@@ -4,8 +4,8 @@ import Model
 package struct BackupFile: Sendable, Equatable {
     /// The file's name in the data directory.
     package let name: String
-    /// The name of a hard link to the file. It keeps the content until the backup ends, even if the file is deleted or
-    /// replaced.
+    /// The name of a hard link to the file. The link keeps the content on disk until the backup ends, even if the file
+    /// is deleted or replaced.
     package let link: String
     /// The size of the file in bytes.
     package let size: Int
@@ -14,7 +14,7 @@ package struct BackupFile: Sendable, Equatable {
 /// The files of a backup: a consistent copy of the log.
 package struct BackupListing: Sendable, Equatable {
     package let files: [BackupFile]
-    /// The last local sequence in the backup.
+    /// The local sequence number of the last record in the backup.
     package let sequence: UInt64
 }
 

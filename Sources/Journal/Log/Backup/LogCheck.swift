@@ -8,7 +8,8 @@ package struct LogCheck: Sendable, Equatable {
     /// Damaged or missing parts.
     package private(set) var damage: [LogHole] = []
 
-    /// Verifies every checksum of every segment and checkpoint in a directory. No process may write to it meanwhile.
+    /// Verifies every checksum of every segment and checkpoint in a directory. No process may write to the directory
+    /// during the check.
     package init(_ storage: any Storage) throws(StorageError) {
         let names = try storage.list()
         for name in names where Checkpoint.isName(name) {

@@ -2,9 +2,9 @@ import Model
 
 /// The indexes that a log saves on a clean shutdown, so that the next startup need not read every record.
 ///
-/// The file is valid only together with the exact checkpoint and segments that it was written for. It is deleted before
-/// the log changes. If anything is wrong with it, the segments are read instead. It is not synced, because its
-/// checksums show whether it is complete.
+/// The file is valid only as long as the checkpoint and the segments are unchanged, so the log deletes the file before
+/// it changes anything. If the file is damaged or outdated, the log reads the segments instead. The file is not synced,
+/// because its checksums show whether it is complete.
 enum IndexFile {
     static let name = "index.roost"
     private static let magic: [UInt8] = Array("ROOSTIDX".utf8)
@@ -28,7 +28,8 @@ enum IndexFile {
             size = try storage.size(of: name)
         }
 
-        /// Returns the next part's content; nil if it is damaged, missing or has another version.
+        /// Returns the content of the next part; nil if the part is damaged, is missing or has a different format
+        /// version.
         mutating func next() throws(StorageError) -> ByteReader? {
             let header = try storage.read(name, at: position, count: headerSize)
             guard header.count == headerSize else { return nil }
@@ -47,8 +48,8 @@ extension Log {
     /// Writes a checkpoint and the indexes. Nothing may be appended afterwards.
     package mutating func close() throws(StorageError) {
         try writeCheckpoint()
-        // Do not save the indexes if the log is damaged, the last append failed, the disk is full, or a topic has
-        // messages both on disk and in memory. The next startup then rebuilds the indexes from the segments.
+        // Do not save the indexes in these cases: the log is damaged, the last append failed, the disk is full, or a
+        // topic has messages both on disk and in memory. The next startup then rebuilds the indexes from the segments.
         let isWhole =
             repairs.damaged.isEmpty && repairs.suspects.isEmpty && segments.all.allSatisfy { $0.holes.isEmpty }
         guard isWhole, !segments.isTailDirty, !reserve.isShort, !hasDividedTopics else { return }
@@ -60,8 +61,8 @@ extension Log {
         }
     }
 
-    /// Whether a topic has messages both on disk and in memory. This happens if two nodes created it at the same time
-    /// with different durability.
+    /// Whether a topic has messages both on disk and in memory. This happens if two nodes created the topic at the same
+    /// time with different durability.
     private var hasDividedTopics: Bool {
         topics.contains { key, topic in
             topic.ring != nil && (registry.topic(key.name)?.durability == .disk || topic.hasMessagesOnDisk)

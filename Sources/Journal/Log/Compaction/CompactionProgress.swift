@@ -1,6 +1,6 @@
 /// The files that the last compaction wrote, and whether a compaction is running now.
 package struct CompactionProgress: Sendable {
-    /// Whether a ``CompactionTicket`` is being performed. Repairs wait until it is done.
+    /// Whether a thread is doing the work of a ``CompactionTicket``. Repairs wait until that work is done.
     package private(set) var isRunning = false
     /// The file name of the newest checkpoint.
     package private(set) var checkpoint: String?

@@ -1,13 +1,13 @@
 import Model
 
-/// The writes and syncs that must finish before segments are deleted or replaced. Any thread can perform the ticket
-/// while the log is in use.
+/// A compaction job: the writes and syncs that must finish before segments are deleted or replaced. Any thread can
+/// perform the job while the log is in use.
 package struct CompactionTicket: Sendable {
     /// The checkpoint to write, and the log sync that must finish first. Without that sync, a crash could lose records
     /// that the checkpoint already counts.
     let checkpoint: (sync: SyncTicket, name: String, bytes: [UInt8])?
-    /// `lengths` is the new content of the segment lengths file, and `knownLengths` is its current content. The file is
-    /// written only if they differ.
+    /// The new content of the file that stores the segment lengths. The file is written only if this value differs from
+    /// `knownLengths`, the file's current content.
     let lengths: SegmentLengths
     let knownLengths: SegmentLengths
     let dead: [UInt32]
@@ -50,7 +50,7 @@ package struct CompactionTicket: Sendable {
             case nil: break
             }
         } catch StorageError.full {
-            // Dead segments are deleted anyway, which may free enough space for the next attempt.
+            // Segments without retained messages are still deleted. That may free enough space for the next attempt.
             outcome.lacksRoom = true
         }
     }
@@ -74,7 +74,7 @@ package struct CompactionOutcome: Sendable {
     var hasSyncFailed = false
 }
 
-/// Copies the live records of a segment into a new file beside the old one.
+/// Copies the records that are still retained from a segment into a new file in the same directory.
 struct SegmentRewriting: Sendable {
     enum Outcome {
         case written(SegmentDraft)
@@ -83,7 +83,8 @@ struct SegmentRewriting: Sendable {
     }
 
     private let segment: Segment
-    /// The local sequences of the messages to keep, ascending. Records that are not messages are always kept.
+    /// The local sequence numbers of the messages to keep, in ascending order. All other kinds of records, such as
+    /// changes to topics, are always kept.
     private let live: [UInt64]
     private let durable: LogLocation
 

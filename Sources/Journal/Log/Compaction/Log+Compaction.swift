@@ -1,6 +1,6 @@
 import Model
 
-// Compaction frees the disk space of dead records, which are those that the log no longer retains.
+// Compaction frees the disk space of dead records. A record is dead if the log no longer retains it.
 //
 // First the log decides what is dead, without disk access. Then another thread performs a `CompactionTicket`, which
 // writes and syncs files while the log stays in use.
@@ -16,8 +16,8 @@ extension Log {
         return done
     }
 
-    /// Starts a compaction: applies the retention limits and returns a ticket if files must be written. The caller
-    /// performs the ticket on any thread and passes the outcome to ``completeCompaction(_:)``.
+    /// Starts a compaction: applies the retention limits and returns a ticket (the file operations to do) if files must
+    /// be written. The caller performs the ticket on any thread and passes the outcome to ``completeCompaction(_:)``.
     ///
     /// On a full disk the whole compaction runs in this call, and no ticket is returned.
     package mutating func beginCompaction(
@@ -73,8 +73,8 @@ extension Log {
             } else {
                 closed.first { isSparse(segments[$0]) }
             }
-        // Write a checkpoint whenever a segment has been closed. Deleting that segment later then needs no write, so it
-        // works even on a full disk.
+        // Write a checkpoint whenever a segment has been closed. A segment can be deleted only if a checkpoint covers
+        // it. With the checkpoint already on disk, the deletion needs no write and works even on a full disk.
         let isUncovered = closed.contains { segments[$0].lastSequence > compaction.checkpointed }
         var kept = SegmentLengths()
         for number in closedSegments where !dead.contains(number) {
@@ -89,8 +89,8 @@ extension Log {
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
-        // Leave the directory marked as dirty, so that a concurrent sync also syncs the directory. That sync may finish
-        // before this one and report everything as durable.
+        // Leave the directory marked as dirty. Another sync may start now, finish before this sync, and report
+        // everything as durable. That other sync must therefore include the directory too.
         let sync = syncTicket()
         return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)).encode())
     }
@@ -114,7 +114,8 @@ extension Log {
         return live.sorted()
     }
 
-    /// Replaces a segment with its rewritten version. Returns false if damage was found in the segment in the meantime.
+    /// Replaces a segment with its rewritten version. Returns false if damage was found in the segment while it was
+    /// being rewritten.
     private mutating func install(_ draft: SegmentDraft) throws(StorageError) -> Bool {
         let number = draft.segment.number
         guard segments.contains(number), !isInRepair(number) else {
@@ -162,8 +163,8 @@ extension Log {
         return segment.liveBytes > 0 && kept <= Double(segment.size) * (1 - share)
     }
 
-    /// The segments that can be deleted because they hold no retained messages. On a full disk, the active segment
-    /// qualifies too, because it may never grow large enough to be closed.
+    /// The segments that can be deleted because they hold no retained messages. Normally these are closed segments. On
+    /// a full disk, the active segment can be deleted too, because it may never grow large enough to be closed.
     private var deadSegments: [UInt32] {
         var candidates = closedSegments
         if reserve.isShort, let active = segments.active, durable >= segments.end,
@@ -199,7 +200,8 @@ extension Log {
         let covered = deadSegments.filter { segments[$0].lastSequence <= compaction.checkpointed }
         guard !covered.isEmpty else { return 0 }
         if covered.contains(where: { compaction.lengths.lengths[segments[$0].firstSequence] != nil }) {
-            // Delete the lengths file first. It lists these segments, so the next startup would report them as lost.
+            // Delete the lengths file first. If it still listed the deleted segments, the next startup would report
+            // them as lost.
             do { try storage.remove(SegmentLengths.name) } catch StorageError.missing {}
             try storage.syncDirectory()
             compaction.lengths = SegmentLengths()

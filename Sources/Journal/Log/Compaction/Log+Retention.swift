@@ -5,15 +5,15 @@ package struct CompactionSummary: Sendable, Equatable {
     /// The numbers of deleted and of rewritten segments.
     package var dropped = 0
     package var rewritten = 0
-    /// The ended epochs that the log has forgotten.
+    /// The ended epochs that the log has removed from its indexes. An epoch is the lifetime of one process of a node.
     package var forgotten: [Origin] = []
 
     package init() {}
 }
 
 extension Log {
-    /// Drops the messages that exceed a topic's retention limits, oldest first. Disk topics order messages by (time,
-    /// origin), and memory topics by arrival.
+    /// Drops the messages that exceed a topic's retention limits, oldest first. In a disk topic, the oldest message is
+    /// the first by (time, origin). In a memory topic, it is the message that arrived first.
     mutating func enforceRetention(on key: TopicGeneration, at now: WallTime) {
         guard let definition = registry.topic(key.name), definition.generation == key.generation else { return }
         enforceRetention(of: definition, at: now)
@@ -49,7 +49,7 @@ extension Log {
         for entry in dropped { markDead(entry) }
     }
 
-    /// Applies all retention limits and times to live.
+    /// Drops the messages that exceed a retention limit or whose time to live has passed.
     mutating func applyLimits(at now: WallTime) -> CompactionSummary {
         var done = CompactionSummary()
         for entry in registry.entries.values {
@@ -67,7 +67,8 @@ extension Log {
         return done
     }
 
-    /// Forgets ended epochs that have no retained message and whose last record is older than `epochMemory`.
+    /// Removes old epochs from the indexes. An epoch is the lifetime of one process of a node. It is removed if it has
+    /// ended, none of its messages is retained, and its last record is older than `epochMemory`.
     private mutating func forgetEpochs(at now: WallTime) -> [Origin] {
         let candidates = epochs.ended(before: now - settings.epochMemory)
         guard !candidates.isEmpty else { return [] }

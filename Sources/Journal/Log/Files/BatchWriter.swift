@@ -5,7 +5,7 @@ struct BatchWriter {
     /// The location of a frame in the batch.
     struct Frame {
         let sequence: UInt64
-        /// In bytes from the start of the batch.
+        /// The position of the frame, in bytes from the start of the batch.
         let position: Int
         let size: Int
     }
@@ -29,7 +29,7 @@ struct BatchWriter {
         appendFrame(sequence: sequence) { $0.raw(encoded) }
     }
 
-    /// Encodes a record in place, and then fills in the fields before it.
+    /// Encodes a record directly into the batch. Then fills in the frame's header fields, which come before the record.
     private mutating func appendFrame(sequence: UInt64, record encode: (inout ByteWriter) -> Void) {
         let start = length
         writer.zeros(SegmentFormat.frameHeaderSize + SegmentFormat.sequenceSize)

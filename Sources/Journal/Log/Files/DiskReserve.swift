@@ -2,8 +2,13 @@ import Model
 
 /// Disk space set aside for when the disk is full.
 ///
-/// Freeing space requires a few small writes. The log writes a checkpoint before it deletes segments, deleting a topic
-/// writes a record, and a starting node writes its identity. These writes may use the reserve; messages may not.
+/// To free space, the node must first make a few small writes:
+///
+/// - a checkpoint, before it deletes segments
+/// - a record, when a topic is deleted
+/// - its identity file, when it starts
+///
+/// These writes may use the reserve. Messages must not use it.
 struct DiskReserve: Sendable {
     static let fileName = "reserve.roost"
     private static let draft = fileName + ".part"
@@ -43,8 +48,10 @@ struct DiskReserve: Sendable {
         try refill(in: storage)
     }
 
-    /// Tries to restore the reserve after the disk was full. The disk counts as full until it has room for the whole
-    /// reserve plus the same amount for messages. Until then, a smaller reserve is used if one fits.
+    /// Tries to allocate the reserve again after the disk was full.
+    ///
+    /// The disk counts as full until it has room for twice ``size``: one half for the reserve and one half for new
+    /// messages. Until then, the log keeps a smaller reserve if there is room for it.
     mutating func refill(in storage: any Storage) throws(StorageError) {
         guard isShort else { return }
         guard size >= Self.minimum else {
@@ -71,7 +78,7 @@ struct DiskReserve: Sendable {
 
     /// Frees disk space before the log is opened, by deleting one file that startup does not need.
     static func releaseBeforeStart(in storage: any Storage) throws(StorageError) {
-        // The log can start without the indexes, and the next compaction writes the lengths again.
+        // The log can start without these files. The next compaction writes the segment lengths again.
         for name in [fileName, IndexFile.name, SegmentLengths.name] {
             do {
                 try storage.remove(name)

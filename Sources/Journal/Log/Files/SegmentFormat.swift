@@ -1,6 +1,7 @@
 import Model
 
-/// A location in the log: the first sequence of a segment, and a byte position in its file.
+/// A location in the log: a segment and a byte position in its file. The segment is identified by its first local
+/// sequence number.
 package struct LogLocation: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let segment: UInt64
     package let length: Int
@@ -22,16 +23,21 @@ package struct LogLocation: Hashable, Comparable, Sendable, CustomStringConverti
 
 /// The format of a segment file: a header and then batches. Integers are big-endian.
 ///
-/// The header has 32 bytes. The first half holds a magic number, the version and a CRC. The second half holds the
-/// location where the previous segment ends, and a CRC. A rewritten segment stores the marker 2⁶⁴ − 1 and its own
-/// length instead of that location.
+/// The segment header has two halves of 16 bytes. The first half holds a magic number, the version and a CRC. The
+/// second half holds the location where the previous segment ends, and a CRC. In a rewritten segment, the marker 2⁶⁴ −
+/// 1 and the segment's own length replace that location.
 ///
-/// A batch has a header of 36 bytes and then frames. Its header contains a magic number, the length of the frames, the
-/// number of records, the first sequence, the location up to which the log was durable when the batch was written, and
-/// a CRC.
+/// A batch consists of a 36-byte header and frames. The batch header contains:
 ///
-/// A frame contains the length of its payload, the CRC of length and payload, and the payload: the local sequence (8
-/// bytes) and the encoded record.
+/// - a magic number
+/// - the total length of the frames
+/// - the number of records
+/// - the first local sequence number
+/// - the location up to which the log was durable when the batch was written
+/// - a CRC
+///
+/// A frame consists of the payload's length, a CRC and the payload. The CRC covers the length and the payload. The
+/// payload is the local sequence number (8 bytes), followed by the encoded record.
 enum SegmentFormat {
     static let version: UInt8 = 1
     static let headerSize = 32
@@ -43,7 +49,7 @@ enum SegmentFormat {
 
     static func name(of firstSequence: UInt64) -> String { "log-\(hexadecimal(firstSequence, digits: 16)).roost" }
 
-    /// The first sequence in a segment file's name; nil for other files.
+    /// Extracts a segment's first local sequence number from its file name. Returns nil if the file is not a segment.
     static func firstSequence(in name: String) -> UInt64? {
         guard name.hasPrefix("log-"), name.hasSuffix(".roost"), name.utf8.count == 26 else { return nil }
         return UInt64(name.dropFirst(4).dropLast(6), radix: 16).flatMap { $0 < ByteReader.ordinalLimit ? $0 : nil }

@@ -42,8 +42,8 @@ extension Log {
             \.number)
     }
 
-    /// Writes the lengths of the closed segments, using the new length for `draft`. Call it before replacing that
-    /// segment.
+    /// Writes the lengths of the closed segments. For the rewritten segment `draft`, it writes the new length. Call it
+    /// before `draft` replaces the old file.
     mutating func writeLengths(with draft: Segment) throws(StorageError) {
         var known = SegmentLengths()
         for number in closedSegments { known.lengths[segments[number].firstSequence] = segments[number].size }

@@ -79,7 +79,7 @@ struct SegmentWalk {
         var checksum = CRC32C.checksum(UnsafeRawBufferPointer(rebasing: bytes[position..<position + 4]))
         checksum = CRC32C.checksum(UnsafeRawBufferPointer(rebasing: bytes[payload..<payload + length]), after: checksum)
         guard checksum == bytes.integer(at: position + 4, as: UInt32.self) else { return nil }
-        // No record ever gets such a high sequence, so this is damage even if the checksum is right.
+        // Real sequence numbers never reach this limit. A higher number means damage, even if the checksum is correct.
         guard bytes.integer(at: payload, as: UInt64.self) < ByteReader.ordinalLimit else { return nil }
         return SegmentFormat.frameHeaderSize + length
     }

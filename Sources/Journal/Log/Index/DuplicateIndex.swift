@@ -2,11 +2,13 @@ import Model
 import OrderedCollections
 
 /// Finds messages that are stored more than once in a topic, for example because a publisher retried on another node.
-/// Messages are copies if they have the same ``RepeatKey`` and no more than the duplicate window passes between one and
-/// the next.
 ///
-/// The result depends only on the copies, not on the order in which they arrive, so all nodes agree. A new copy can
-/// join two groups of copies into one, but never splits a group.
+/// Messages are copies of each other if they have the same ``RepeatKey`` and are close in time. The time from one copy
+/// to the next must be at most the duplicate window. For example, with a window of 5 minutes, messages at 12:00, 12:04
+/// and 12:08 are three copies of one message.
+///
+/// The result does not depend on the order in which the copies arrive, so all nodes agree. A new copy can join two
+/// groups of copies into one group, but it never splits a group.
 struct DuplicateIndex: Sendable {
     /// One copy of a message.
     struct Copy: Sendable {
@@ -41,8 +43,8 @@ struct DuplicateIndex: Sendable {
 
     /// Adds a copy. Returns the new flags of all copies of its message; empty if there are no other copies.
     ///
-    /// - Parameter isRetained: returns whether a copy is still in the log. The index needs this because it is not told
-    ///   when a message without duplicates is dropped.
+    /// - Parameter isRetained: returns whether a copy is still in the log. This closure is needed because the log does
+    ///   not notify the index when a message without duplicates is dropped.
     mutating func add(
         _ key: UInt64, _ copy: Copy, window: Duration, isRetained: (Copy) -> Bool
     ) -> [FlagUpdate] {
@@ -101,7 +103,8 @@ struct DuplicateIndex: Sendable {
         }
     }
 
-    /// Renumbers the partitions. Removes the copies in partitions that get no new number.
+    /// Renumbers the partitions. `numbers` maps old numbers to new numbers. If a partition is not in `numbers`, its
+    /// copies are removed.
     mutating func renumber(_ numbers: [Int: Int]) {
         singles = singles.compactMap { copy in
             guard let number = numbers[copy.partition] else { return nil }
@@ -192,7 +195,8 @@ private struct SingleCopies: Sendable {
     private var keys = HashList()
     /// The copies, in the same order as `keys`. A removed copy stays here and is marked as gone.
     private var copies = PackedList<Row>()
-    /// The origins of the copies. A row stores an index into this set, which takes much less space than an origin.
+    /// The origins of the copies. Each row stores only an index into this set, because an index is much smaller than an
+    /// origin.
     private var origins = OrderedSet<Origin>()
 
     private struct Row: Packable {

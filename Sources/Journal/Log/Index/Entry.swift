@@ -24,7 +24,7 @@ struct Entry: Sendable {
         static let hiddenFromHistory = Flags(rawValue: 2)
         /// Another copy arrived earlier on this node. Subscribers receive that copy.
         static let hiddenFromSubscribers = Flags(rawValue: 4)
-        /// The time to live has passed, and the segment's live bytes no longer include the message.
+        /// The time to live has passed. The message no longer counts towards the `liveBytes` of its segment.
         static let expired = Flags(rawValue: 8)
         /// The message's bytes are damaged.
         static let damaged = Flags(rawValue: 16)
@@ -46,20 +46,21 @@ extension Entry {
 }
 
 extension Entry: Packable {
-    /// The numbers of the columns whose bounds let a search skip a whole ``PackedBlock``.
+    /// The columns that searches filter on. A search skips a whole ``PackedBlock`` if the wanted value is outside the
+    /// block's range for that column.
     enum Column {
         static let expiry = 4
         static let segment = 5
     }
 
-    /// The valid ranges of the sequence, the offset, and the columns that must fit into 32 or 8 bits.
+    /// The valid values of the columns that have limits: the sequence number, the offset, and the columns that must fit
+    /// into 32 or 8 bits.
     static let validColumns: [ValidColumn] =
         [(0, 1..<ByteReader.ordinalLimit), (3, 1..<ByteReader.ordinalLimit), (9, 0..<256)]
         + (5...8).map { (column: Int) -> ValidColumn in (column, 0..<0x1_0000_0000) }
 
     // The fields, arranged to compress well. The time is split into milliseconds and a counter, which is usually small.
-    // Instead of the frame size, a column holds the difference between frame size and payload size, which hardly
-    // varies.
+    // The frame size is stored as its difference from the payload size, because this difference hardly varies.
     var columns: Columns {
         [
             sequence, time.rawValue >> 16, time.rawValue & 0xFFFF, offset, Self.column(ofExpiry: expiry),

@@ -1,6 +1,7 @@
 import Model
 
-/// Tracks each node's epochs: those that are in the log, and those that the log has forgotten.
+/// Tracks the epochs of each node. An epoch is the lifetime of one process of the node. Some time after an epoch has
+/// ended and its messages are gone, the log *forgets* it: it removes the epoch from its indexes.
 package struct Epochs: Sendable {
     /// The newest known epoch of each node.
     private var newest: [NodeID: Epoch] = [:]
@@ -13,7 +14,8 @@ package struct Epochs: Sendable {
         self.forgotten = forgotten
     }
 
-    /// Updates the origin's last record time and its node's newest epoch. Call it for every record.
+    /// Updates the time of the origin's last record, and the newest epoch of the origin's node. Call it for every
+    /// record.
     package mutating func observe(_ origin: Origin, at time: HybridTime) {
         if let index = lastTimes.index(forKey: origin) {
             if lastTimes.values[index] < time { lastTimes.values[index] = time }

@@ -3,14 +3,14 @@ import Model
 /// Distinct hash values in the order of insertion, with lookup in constant time.
 ///
 /// Unlike an `OrderedSet`, the list can be loaded from a file without inserting each value again. The values must be
-/// evenly distributed, because their lowest bits select the slot.
+/// evenly distributed, because their lowest bits select the slot in the hash table.
 struct HashList: Sendable {
-    /// Lists up to this length have no table, and are searched linearly.
+    /// Lists up to this length have no hash table, and are searched linearly.
     private static let searchedCount = 16
 
     private(set) var all: [UInt64] = []
     /// A hash table with linear probing, at most three quarters full. Its length is a power of two. A free slot holds
-    /// 0. A slot that refers to `all[i]` holds i + 1.
+    /// the value 0. A slot that refers to `all[i]` holds i + 1.
     private var slots: [UInt32] = []
 
     func index(of value: UInt64) -> Int? {

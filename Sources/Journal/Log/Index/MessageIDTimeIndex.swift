@@ -5,8 +5,8 @@ import Model
 struct MessageIDTimeIndex: Sendable {
     /// The length of the time interval that one entry of `marks` covers, in milliseconds.
     private static let interval: Int64 = 10_000
-    /// The maximum number of marks. This is more than the duplicate window needs, and limits the memory if message
-    /// times are wrong.
+    /// The maximum number of entries in `marks`. The duplicate window needs fewer entries. The limit only bounds the
+    /// memory if messages have wrong times.
     private static let limit = 1_024
 
     /// The first local sequence in each interval.

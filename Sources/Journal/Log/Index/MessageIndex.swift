@@ -9,10 +9,12 @@ struct MessageIndex: Sendable {
     private(set) var bytes: UInt64 = 0
     private var extras: Boxed<Extras>
 
-    /// The fields that many topics never change. These topics share one instance with ``Log/emptyIndex``.
+    /// The fields that keep their initial values in many topics. To save memory, those topics share the instance of
+    /// ``Log/emptyIndex``.
     private struct Extras {
         let deduplication: Deduplication
-        /// Maps a partition to its index in `partitions`, except for the first `searchedCount` partitions.
+        /// Maps a partition to its index in `partitions`. The first `searchedCount` partitions are not in this
+        /// dictionary.
         var numbers: [Partition: Int] = [:]
         var duplicates = DuplicateIndex()
         var rows = RowIndex()
@@ -20,14 +22,14 @@ struct MessageIndex: Sendable {
         var ring: RecordRun?
     }
 
-    /// This many partitions are found by linear search.
+    /// The number of partitions at the start of `partitions` that are found by linear search.
     private static let searchedCount = 4
 
     var deduplication: Deduplication { extras.value.deduplication }
     var duplicates: DuplicateIndex { extras.value.duplicates }
     /// The newest version of each row, if the topic is a table.
     var rows: RowIndex { extras.value.rows }
-    /// The number of messages with a time to live that are not marked as expired.
+    /// The number of messages that have a time to live and are not marked as expired yet.
     var expiring: Int { extras.value.expiring }
     /// The records of a memory topic; nil for a topic on disk.
     var ring: RecordRun? { extras.value.ring }
@@ -46,11 +48,11 @@ struct MessageIndex: Sendable {
         extras = Boxed(Extras(deduplication: deduplication, ring: ring))
     }
 
-    /// Appends a message to the ring buffer and drops the oldest ones over the limit. Returns whether the message is
-    /// new, and by how many bytes the ring grew.
+    /// Appends a message to the ring buffer and drops the oldest messages while the buffer is over its limit. Returns
+    /// whether the message is new, and by how many bytes the ring grew.
     ///
     /// - Parameter dropped: receives dropped messages that are on disk. A memory topic has such messages if two nodes
-    ///   created the topic at the same time, one on disk and one in memory.
+    ///   created the topic at the same time, one as a disk topic and the other as a memory topic.
     mutating func appendToRing(
         _ sequenced: Sequenced, _ message: Message, messages: Int, bytes: Int, dropped: inout [Entry]
     ) -> (isNew: Bool, change: Int) {
@@ -68,13 +70,13 @@ struct MessageIndex: Sendable {
         return (true, change)
     }
 
-    /// Whether any message is on disk. May check every message.
+    /// Whether any of the topic's messages is on disk. This can be slow, because it may have to check every message.
     var hasMessagesOnDisk: Bool {
         partitions.contains { partition in (0..<partition.count).contains { partition[$0].segment > 0 } }
     }
 
-    /// Drops the message that arrived first. Returns the bytes that this freed in the ring; 0 if the message was on
-    /// disk.
+    /// Drops the message that arrived first. Returns the number of bytes freed in the ring buffer; 0 if the message was
+    /// on disk.
     mutating func dropFirstArrived(into dropped: inout [Entry]) -> Int {
         guard let number = firstArrived() else { return 0 }
         let entry = partitions[number].removeFirst()
@@ -207,8 +209,8 @@ struct MessageIndex: Sendable {
         return entry
     }
 
-    /// Marks the messages in a segment's damaged byte ranges as damaged, and clears the mark on its other messages.
-    /// Returns the entries that are newly marked and those that turned out to be undamaged.
+    /// Sets the `damaged` flag of the messages in a segment's damaged byte ranges, and clears it for the other messages
+    /// of the segment. Returns the entries whose flag was set and the entries whose flag was cleared.
     mutating func markDamaged(
         inSegment segment: UInt32, _ ranges: [Range<Int>]
     ) -> (damaged: [Entry], whole: [Entry]) {
@@ -345,7 +347,8 @@ struct MessageIndex: Sendable {
         }
     }
 
-    /// Removes old versions of rows whose replacement is durable, and returns them.
+    /// Removes and returns old versions of rows. An old version is removed only if the version that replaced it is
+    /// durable.
     mutating func dropSuperseded(durable through: UInt64) -> [Entry] {
         var sequences: [Int: Set<UInt64>] = [:]
         for location in extras.value.rows.removeSuperseded(durable: through, of: count) {
@@ -370,14 +373,15 @@ struct MessageIndex: Sendable {
         return (location.partition, partitions[location.partition][index])
     }
 
-    /// The missing offsets in a range, with reasons. In a table only damage causes gaps, because every other missing
-    /// version was replaced by a newer one.
+    /// Returns the missing offsets in a range as gaps, each with a reason. For a table, only offsets lost to damage are
+    /// returned. Any other missing version of a row was replaced by a newer version, so it is not a gap.
     func gaps(of number: Int, from: UInt64, to: UInt64, otherwise reason: Gap.Reason) -> [Gap] {
         let gaps = partitions[number].gaps(from: from, to: to, otherwise: reason)
         return rows.isEmpty ? gaps : gaps.filter { $0.reason == .lost }
     }
 
-    /// Whether compaction must visit this topic to expire messages, drop old row versions or prune message ids.
+    /// Whether compaction has work to do in this topic: expiring messages, dropping old versions of rows, or removing
+    /// the ids of dropped messages.
     var needsMaintenance: Bool { expiring > 0 || !rows.isEmpty || hasMostlyDroppedIDs }
 
     private var hasMostlyDroppedIDs: Bool { duplicates.allocatedCount > 2 * count + 1_024 }

@@ -36,7 +36,7 @@ package struct PackedBlock: Sendable {
             widths[column] = UInt8(UInt64.bitWidth - (highest[column] &- lowest[column]).leadingZeroBitCount)
             rowWidth += UInt16(widths[column])
         }
-        // A number is read from two adjacent words, so the last row needs a word after it.
+        // Reading a number always accesses two adjacent words, so allocate one extra word after the last row.
         words = [UInt64](repeating: 0, count: rows.count * Int(rowWidth) / 64 + 2)
         for (index, row) in rows.enumerated() { write(row.columns, at: index) }
     }

@@ -10,8 +10,8 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// The maximum number of elements in a block.
     private static var blockSize: Int { 128 }
 
-    /// The compressed blocks, each with the range of element numbers that it holds. Unlike an index, an element's
-    /// number does not change when the first element is removed.
+    /// The compressed blocks, each with the range of element numbers that it holds. An element's number is fixed:
+    /// unlike the element's index, it does not change when the list's first element is removed.
     private var blocks = Deque<(numbers: Range<Int>, rows: PackedBlock)>()
     /// The numbers of the elements that are in blocks. The first block may also contain removed elements.
     private var packed = 0..<0
@@ -63,7 +63,7 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
         return element
     }
 
-    /// The indices of all elements, except those in blocks for which `mayMatch` returns false.
+    /// The indices of the elements that may match a search. A block is skipped if `mayMatch` returns false for it.
     package func indices(inBlocksWhere mayMatch: (PackedBlock) -> Bool) -> some Sequence<Int> {
         var ranges: [Range<Int>] = []
         for (numbers, rows) in blocks where mayMatch(rows) {
@@ -100,7 +100,8 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
 
     /// Compresses the tail. Fills up the last block before starting a new one.
     ///
-    /// - Parameter keepingRest: whether elements left over after filling a block stay in the tail.
+    /// - Parameter keepingRest: if true, the elements that remain after a block is filled stay uncompressed in the
+    ///   tail.
     private mutating func packTail(keepingRest: Bool) {
         guard !tail.isEmpty else { return }
         var rest = ArraySlice(tail)

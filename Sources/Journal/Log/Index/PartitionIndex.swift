@@ -1,13 +1,15 @@
 import Model
 
-/// The retained messages of one partition. Offsets, local sequences and times all ascend.
+/// The retained messages of one partition: the messages that one process of a node wrote to one topic. They are in
+/// ascending order of offset, local sequence number and time.
 struct PartitionIndex: Sendable {
     let partition: Partition
-    /// The last known offset, retained or not.
+    /// The last known offset, even if its message is no longer retained.
     private(set) var head: UInt64
     private(set) var lastTime: HybridTime
     private(set) var lastSequence: UInt64
-    /// Every message up to this offset was dropped by retention, or is older than anything this node has received.
+    /// The messages up to this offset are not available. Either retention dropped them, or they are older than the
+    /// first message that this node received.
     private(set) var droppedThrough: UInt64
     /// The local sequence of the last message that retention dropped.
     private(set) var droppedSequence: UInt64 = 0
@@ -39,8 +41,8 @@ struct PartitionIndex: Sendable {
         if let holeAfter, lastSequence <= holeAfter, entry.offset > last + 1 {
             lost.append(last + 1...entry.offset - 1)
         }
-        // Keep the times ascending, because searches depend on it. A copy of another node's message takes its time from
-        // the original, so it can be older than the previous entry.
+        // Keep the times ascending, because searches depend on it. This entry can be older than the previous entry if
+        // it is a duplicate of another node's message and has taken its time from that message.
         var ordered = entry
         ordered.time = max(entry.time, previous?.time ?? .zero)
         storage.append(ordered)
@@ -89,7 +91,7 @@ struct PartitionIndex: Sendable {
         lost.insert(contentsOf: rest, at: index)
     }
 
-    /// Raises the head to `offset`, even if no message up to that offset is retained.
+    /// Raises ``head``, the last known offset, to `offset`. The message with that offset does not have to be retained.
     mutating func advanceHead(to offset: UInt64, time: HybridTime) {
         head = max(head, offset)
         lastTime = max(lastTime, time)
@@ -112,7 +114,7 @@ struct PartitionIndex: Sendable {
     /// Removes and returns the entries at the given indices, which must ascend.
     mutating func remove(at indices: [Int]) -> [Entry] {
         let removed = indices.map { storage[$0] }
-        // Entries at the front count as dropped by retention.
+        // Treat the entries that are removed from the start of the list as dropped by retention.
         let leading = indices.indices.first { indices[$0] != $0 } ?? indices.count
         for _ in 0..<leading { _ = removeFirst() }
         storage.remove(at: indices.dropFirst(leading).map { $0 - leading })

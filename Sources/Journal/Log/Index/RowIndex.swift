@@ -2,8 +2,8 @@ import Model
 
 /// The location of the newest version of each row in a table.
 ///
-/// A new version of a row hides the old version from readers immediately. But the old version is kept until the new
-/// version is durable, because a power failure could lose the new version.
+/// A new version of a row hides the old version from readers immediately. The log still keeps the old version until the
+/// new version is durable, because a power failure could lose the new version.
 struct RowIndex: Sendable {
     /// The location of one version of a row.
     struct Location: Sendable {
@@ -17,7 +17,8 @@ struct RowIndex: Sendable {
     }
 
     private var rows: [String: Row] = [:]
-    /// Old versions that are still retained, with the local sequence of the version that replaced each.
+    /// The old versions that are still retained. For each, `by` is the local sequence number of the version that
+    /// replaced it.
     private var superseded: [UInt64: (partition: Int, by: UInt64)] = [:]
 
     var isEmpty: Bool { rows.isEmpty }
@@ -41,8 +42,8 @@ struct RowIndex: Sendable {
         return location
     }
 
-    /// Returns the old versions that can be dropped because their replacement is durable, and forgets them. Returns
-    /// nothing until enough old versions have accumulated.
+    /// Removes and returns the old versions that can be dropped. An old version can be dropped once the version that
+    /// replaced it is durable. Returns nothing until enough old versions have accumulated.
     mutating func removeSuperseded(durable through: UInt64, of count: Int) -> [Location] {
         guard superseded.count * 16 > count else { return [] }
         let ready = superseded.filter { $0.value.by <= through }
@@ -55,7 +56,8 @@ struct RowIndex: Sendable {
         superseded[sequence].map { $0.by <= through } ?? false
     }
 
-    /// Renumbers the partitions. Removes the rows in partitions that get no new number.
+    /// Renumbers the partitions. `numbers` maps old numbers to new numbers. If a partition is not in `numbers`, its
+    /// rows are removed.
     mutating func renumber(_ numbers: [Int: Int]) {
         for (key, row) in rows {
             if let number = numbers[row.location.partition] {

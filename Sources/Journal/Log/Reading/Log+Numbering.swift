@@ -1,12 +1,14 @@
 import Model
 
 extension Log {
-    /// The numbers of a topic's messages; nil if the read does not ask for them.
+    /// Returns the converter between a topic's message numbers and cursors; nil if the read does not ask for message
+    /// numbers.
     func numbers(for read: TopicRead, in topic: MessageIndex) -> MessageNumbers? {
         read.numberedHeads.map { MessageNumbers(topic: topic, heads: $0, epochs: epochs) }
     }
 
-    /// Finds where a numbered read starts. Returns an empty page at that position, and the number of messages to read.
+    /// Finds the start of a read that uses message numbers (see ``Bookmark``). Returns an empty page whose cursor is at
+    /// that start, and how many messages to read.
     func start(
         of numbered: NumberedRead, _ read: TopicRead, in topic: MessageIndex, at now: WallTime
     ) -> (page: TopicPage, count: Int) {
@@ -31,11 +33,12 @@ extension Log {
         return (page, count)
     }
 
-    /// Whether the log can still convert the numbers that an earlier run of this node assigned.
+    /// Whether message numbers that this node assigned before a restart, in `epoch`, can still be converted to cursors.
     ///
-    /// A crash can lose the end of the log, and the next run then reuses those numbers. The node knows where the
-    /// previous run's log ended, but not where the logs of older runs ended. Numbers also shift at a restart if the log
-    /// has forgotten one of the topic's partitions.
+    /// A crash can lose the end of the log, and the node then assigns the lost numbers again. To convert an old number,
+    /// the node must therefore know where the log ended at the restart. It knows this only for the latest restart.
+    ///
+    /// The numbers also change at a restart if the log has removed one of the topic's old partitions from its indexes.
     private func keepsNumbers(of epoch: Epoch, before current: Origin, in name: TopicName, at now: WallTime) -> Bool {
         let earlier = epochs.lastTimes.keys.filter { $0.node == current.node && $0.epoch < current.epoch }
         guard earlier.max()?.epoch == epoch, let topic = registry.topic(name) else { return false }

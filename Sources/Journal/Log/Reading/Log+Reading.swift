@@ -16,7 +16,8 @@ extension Log {
         try ticket(for: read, at: now, defersDiskReads: false)?.perform(on: storage)
     }
 
-    /// Like ``read(_:at:)``, but leaves all disk access to the returned ticket.
+    /// Like ``read(_:at:)``, but does not read from the disk. It returns a ticket, which the caller uses to do the disk
+    /// reads.
     package mutating func beginRead(_ read: TopicRead, at now: WallTime) throws(StorageError) -> PageTicket? {
         try ticket(for: read, at: now, defersDiskReads: true)
     }
@@ -88,7 +89,7 @@ extension Log {
             start: start)
     }
 
-    /// Whether the page may be incomplete because of damage that can still be repaired.
+    /// Whether the page may lack messages that are damaged and can still be repaired.
     private func isLacking(_ ticket: PageTicket, of read: TopicRead) -> Bool {
         if case .row = read.mode { return ticket.items.isEmpty }
         return ticket.page.gaps.contains { $0.reason == .lost }
@@ -108,7 +109,8 @@ extension Log {
             guard partition.generation == generation, topic.number(known: partition) == nil,
                 let epoch = epochs.forgotten[partition.origin.node]
             else { return false }
-            // A reader that has seen all of the last forgotten epoch has missed nothing.
+            // This reader has read its epoch to the end. It can have missed messages only if the log has also forgotten
+            // a later epoch.
             if offset == Cursor.completeOffset { return partition.origin.epoch < epoch }
             return partition.origin.epoch <= epoch && vector.positions(of: partition.origin).isEmpty
         }.map(\.partition)
@@ -121,10 +123,11 @@ struct PageLimits {
     private let bytes: Int
     private var usedMessages = 0
     private var usedBytes = 0
-    /// Whether the page may end early if it needs many disk reads.
+    /// Whether the page may have fewer messages than requested, to avoid a large number of disk reads.
     let mayEndEarly: Bool
 
-    /// - Parameter count: how many messages the page must have if they exist and fit; nil to use the read's limit.
+    /// - Parameter count: the exact number of messages for the page, provided that they exist and fit. Pass nil to use
+    ///   the limit of `read`.
     init(_ read: TopicRead, exactly count: Int? = nil) {
         messages = max(1, count ?? read.messageLimit)
         mayEndEarly = count == nil

@@ -2,12 +2,13 @@ import Model
 
 /// Converts a topic's message numbers to cursors and back. See ``Bookmark``.
 ///
-/// Numbers are not stored. They follow from the offsets and local sequence numbers in the index. If entries are missing
-/// from the index, conversions round so that a reader gets a message twice instead of missing it.
+/// Message numbers are not stored. They are computed from the offsets and local sequence numbers in the index. If
+/// entries are missing from the index, the result can be inexact. A reader may then get a message twice, but does not
+/// miss one.
 struct MessageNumbers {
     private let topic: MessageIndex
-    /// The last offsets of the partitions that the log has forgotten. Their messages still count towards the message
-    /// numbers.
+    /// The last offsets of old partitions that the log has removed from its indexes. The messages of these partitions
+    /// are still counted when messages are numbered.
     private let forgotten: Cursor
 
     /// - Parameter heads: the last offsets of all partitions that this process has known.
@@ -20,7 +21,7 @@ struct MessageNumbers {
             })
     }
 
-    /// The number of the topic's messages that arrived up to and including a local sequence number.
+    /// Counts the topic's messages whose local sequence number is at most `sequence`.
     func number(at sequence: UInt64) -> UInt64 {
         topic.partitions.reduce(forgotten.messageCount) { sum, partition in
             let next = partition.firstIndex { $0.sequence > sequence }
@@ -29,15 +30,15 @@ struct MessageNumbers {
         }
     }
 
-    /// The number of a published message.
+    /// The message number of the message that `receipt` confirms.
     func number(of receipt: Receipt) -> UInt64 {
         guard let partition = topic.number(known: receipt.partition).map({ topic.partitions[$0] }) else { return 0 }
         let index = partition.firstIndex { $0.offset >= receipt.offset }
         if index < partition.count, partition[index].offset == receipt.offset {
             return number(at: partition[index].sequence)
         }
-        // Retention has already dropped this message. Subtract the later messages of its partition that were dropped
-        // too.
+        // Retention has already dropped this message. `number(at:)` also counts the later dropped messages of the same
+        // partition, so subtract those.
         let later = partition.offset(before: index).subtractingWithSaturation(receipt.offset)
         return number(at: receipt.sequence).subtractingWithSaturation(later)
     }
@@ -53,7 +54,8 @@ struct MessageNumbers {
         return cursor
     }
 
-    /// The cursor of a reader that has seen the messages up to a number, but none after the local sequence `limit`.
+    /// Returns the cursor of a reader that has received the messages up to the message number `number`. The cursor
+    /// never includes a message whose local sequence number is above `limit`.
     func cursor(through number: UInt64, notAfter limit: UInt64) -> Cursor {
         func isSeen(_ sequence: UInt64) -> Bool {
             cursor(at: sequence).messageCount.addingWithSaturation(forgotten.messageCount) <= number
@@ -67,19 +69,21 @@ struct MessageNumbers {
             if isSeen(middle) { low = middle } else { high = middle - 1 }
         }
         var seen = cursor(at: low)
-        // Retention drops messages in timestamp order, so it can drop a late arrival that the reader has not seen yet.
+        // Retention drops messages in the order of their timestamps, not of their arrival. So it may have dropped a
+        // message that arrived late and that the reader has not seen.
         for partition in topic.partitions where partition.droppedSequence > low {
             seen.rewind(partition.partition, before: partition.droppedThrough)
         }
         return seen
     }
 
-    /// Removes a cursor's entries for forgotten partitions that the reader has read to the end.
+    /// Removes a partition from a cursor if the log no longer has the partition and the reader has read all of it.
     func withoutForgotten(_ cursor: Cursor) -> Cursor {
         Cursor(cursor.offsets.filter { forgotten[$0.key] != $0.value })
     }
 
-    /// Selects the newest messages before `end` that fit into a page. Returns the cursor before them and their count.
+    /// Selects the newest messages before `end` that fit into a page. Returns their count, and the cursor just before
+    /// the first of them.
     func page(before end: Cursor, limits: PageLimits, at now: WallTime) -> (start: Cursor, count: Int) {
         var (limits, count) = (limits, 0)
         var next = topic.partitions.map { partition in partition.firstIndex { $0.offset > end[partition.partition] } }
@@ -100,6 +104,6 @@ struct MessageNumbers {
 }
 
 extension PartitionIndex {
-    /// The offset just before the entry at `index`; the partition's head if there is no such entry.
+    /// The offset just before the entry at `index`; the partition's last known offset if there is no such entry.
     func offset(before index: Int) -> UInt64 { index < count ? self[index].offset - 1 : head }
 }

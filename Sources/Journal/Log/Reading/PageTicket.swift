@@ -1,6 +1,6 @@
 import Model
 
-/// A page whose messages are chosen but not read yet. Any thread can read them while the log stays in use.
+/// A page of messages that are selected but not read yet. Any thread can read the messages while the log stays in use.
 package struct PageTicket: Sendable {
     /// The page without its messages.
     let page: TopicPage

@@ -17,7 +17,7 @@ struct RecordReader {
     private var window = FrameWindow()
     private(set) var items: [Item] = []
 
-    /// Whether this read has used its disk read budget: 32 windows, or 4 MiB.
+    /// Whether this reader has reached its limit of disk reads: 32 reads of `windowSize`, or 4 MiB in total.
     var isExhausted: Bool { window.moves >= 32 }
 
     /// - Parameter defersDiskReads: whether to collect only the locations of records that are not in memory.
@@ -55,7 +55,7 @@ struct FrameLocation: Sendable {
     let sequence: UInt64
 }
 
-/// The part of a segment that was read last. Neighbouring frames need only one read.
+/// The part of a segment that was read last. It is kept so that one disk read can serve several neighbouring frames.
 struct FrameWindow {
     private var file = ""
     private var range = 0..<0
@@ -63,7 +63,8 @@ struct FrameWindow {
     /// How often the window has moved. Each move costs one read.
     private(set) var moves = 0
 
-    /// Moves the window to a frame without reading it. Returns false if the window already covers the frame.
+    /// Moves the window so that it covers a frame, but does not read from the disk. Returns false if the window already
+    /// covers the frame.
     fileprivate mutating func move(to frame: FrameLocation) -> Bool {
         let wanted = frame.range
         if file == frame.file, range.lowerBound <= wanted.lowerBound, wanted.upperBound <= range.upperBound {

@@ -6,7 +6,7 @@ package struct ScanTicket: Sendable {
     let position: Int
     let scan: JournalRead
 
-    /// Reads until there are enough records for the scan, or until its disk budget is used.
+    /// Reads until there are enough records for the scan, or until the limit on the bytes per scan is reached.
     package func perform(on storage: any Storage) throws(StorageError) -> ScanBuffer {
         var buffer = ScanBuffer(segment: segment.number, revision: segment.revision)
         var (position, length) = (position, RecordReader.windowSize)

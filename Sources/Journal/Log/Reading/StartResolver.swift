@@ -31,14 +31,14 @@ struct StartResolver {
 
     /// The last offset that this node knows in a partition.
     ///
-    /// A table's cursor is capped at this offset. The reader may have seen newer row versions on another node, and this
-    /// node may then send it older ones. The cap ensures that the reader gets the newer versions again when they reach
-    /// this node.
+    /// For a table, the reader's cursor is lowered to this offset. The reader may come from a node that has newer
+    /// versions of some rows, and this node may overwrite them with older versions. With the lowered cursor, the reader
+    /// gets the newer versions again once they reach this node.
     private func head(of partition: Partition) -> UInt64 {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
     }
 
-    /// The index in each partition at which the newest `limit` messages start.
+    /// For each partition, the index at which to start reading to get the topic's newest `limit` messages.
     private func newest(_ limit: Int) -> [Int] {
         var next = topic.partitions.map(\.count)
         var left = max(0, limit)
@@ -63,13 +63,13 @@ struct StartResolver {
         Stamp(time: topic.partitions[number][index].time, origin: topic.partitions[number].partition.origin)
     }
 
-    /// Advances a cursor past dropped messages, up to the next retained message in each partition. Removes the cursor's
-    /// entries for other generations.
+    /// Advances a cursor past dropped messages, up to the next retained message in each partition. Also removes the
+    /// cursor's entries that belong to a different generation of the topic.
     private func advanced(_ cursor: Cursor) -> TopicPage {
         var page = TopicPage()
         if isTable {
-            // Expand entries that mark several epochs as complete into one entry per epoch. Otherwise, the cursor would
-            // skip rows that have not reached this node yet.
+            // One cursor entry can mark several epochs as completely read. Replace such an entry with one entry per
+            // epoch. Otherwise, the reader would skip rows of those epochs that have not reached this node yet.
             for (partition, offset) in cursor.offsets where partition.generation == generation {
                 page.cursor.advance(partition, to: min(offset, head(of: partition)))
             }

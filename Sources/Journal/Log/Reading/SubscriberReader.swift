@@ -16,7 +16,7 @@ struct SubscriberReader {
     private struct Walk {
         let partition: Int
         var next: Int
-        /// The last offset that the reader has received, as a message or in a gap.
+        /// The last offset that the reader knows of: it has either received the message or been told of a gap.
         var seen: UInt64
     }
 
@@ -39,8 +39,8 @@ struct SubscriberReader {
         }
     }
 
-    /// Finds the first message to read in a partition. Everything up to the local sequence `after` has been delivered,
-    /// even if the cursor does not include it.
+    /// Finds the first message to read in a partition. Messages up to the local sequence number `after` count as
+    /// delivered, even if the cursor is before them.
     private static func walk(over partition: PartitionIndex, number: Int, seen: UInt64, after: UInt64) -> Walk {
         let next = partition.firstIndex { $0.offset > seen && $0.sequence > after }
         var seen = seen
@@ -85,7 +85,8 @@ struct SubscriberReader {
             if let numbers, isShown(entry) { page.numbers[entry.sequence] = numbers.number(at: entry.sequence) }
             page.reached = entry.sequence
         }
-        // Report gaps before each partition's next message now, because the next page starts after them.
+        // If there is a gap before the next message of a partition, report it in this page. The next page starts after
+        // the gap.
         for (index, walk) in walks.enumerated() {
             let partition = topic.partitions[walk.partition]
             reportGap(of: index, before: walk.next < partition.count ? partition[walk.next].offset : partition.head + 1)
@@ -123,9 +124,12 @@ struct SubscriberReader {
 
     /// Whether the reader receives the message. Expired and damaged messages are skipped.
     ///
-    /// If the message has duplicates, a subscriber receives the copy that arrived first on this node, unless the
-    /// subscriber has already seen another copy. A queue group receives the copy with the earliest time. All nodes
-    /// agree on that copy, so only one node delivers it.
+    /// If the message is stored more than once, only one copy is delivered:
+    ///
+    /// - A subscriber receives the copy that arrived first on this node, unless the subscriber has already seen another
+    ///   copy.
+    /// - A queue group receives the copy with the earliest time. All nodes choose the same copy, so only one node
+    ///   delivers the message.
     private func isShown(_ entry: Entry) -> Bool {
         if showsCopies, entry.flags.contains(.hasCopies) {
             return !entry.isExpired(at: now) && !entry.flags.contains(.damaged)

@@ -33,7 +33,7 @@ package struct SurveyRead: Sendable {
 /// left out.
 package struct SurveyPage: Sendable {
     package var locations: [MessageLocation] = []
-    /// The partitions and files that the locations refer to by number.
+    /// The partitions and files of this page. Each location refers to them by index.
     package var partitions: [Partition] = []
     package var files: [String] = []
     /// The messages that are only in memory, by local sequence. A topic can have messages both in memory and on disk.
@@ -87,7 +87,8 @@ extension Log {
             walks[index].next += 1
             if walks[index].next == walks[index].end { walks.remove(at: index) }
             page.cursor.advance(topic.partitions[number].partition, to: entry.offset)
-            // Readers see a table as it was when they started. A version that was replaced later is still shown.
+            // Readers see a table as it was when they started to read. A version of a row is still shown if it was
+            // replaced after that time.
             let isHidden =
                 entry.flags.isSuperset(of: .superseded)
                 ? topic.rows.isSuperseded(entry.sequence, by: read.through) : entry.flags.contains(.hiddenFromHistory)

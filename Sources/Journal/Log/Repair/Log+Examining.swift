@@ -1,10 +1,11 @@
 import Model
 
 extension Log {
-    /// Enables repairs. Returns the damage that recovery found and the journal positions that the damaged parts may
-    /// have held.
+    /// Enables repairs. Returns the damaged parts that recovery found, and the journal positions of the records that
+    /// may have been in those parts.
     ///
-    /// From now on, reads wait for records that may be repaired, and peers are not told that those records are absent.
+    /// From now on, a read waits if it needs a record that may still be repaired. The log does not report such a record
+    /// to peers as permanently missing.
     package mutating func beginRepairs() throws(StorageError) -> FoundDamage {
         repairs.isEnabled = true
         var found = FoundDamage()
@@ -26,12 +27,12 @@ extension Log {
     /// Whether a read found damage that has not been examined yet.
     package var hasSuspects: Bool { repairs.isEnabled && !repairs.suspects.isEmpty }
 
-    /// Increases whenever a read blocked by a pending repair may be able to continue.
+    /// A counter that increases whenever reads that are waiting for a repair should be tried again.
     package var repairVersion: UInt64 { repairs.version }
 
     package var repairCounters: RepairCounters { repairs.counters }
 
-    /// The number of journal position ranges that may still be repaired.
+    /// The number of ranges of journal positions that may still be repaired.
     package var pendingRepairs: Int {
         repairs.damaged.values.reduce(0) { $0 + $1.missingRuns.count { $0.state != .settled } }
     }
@@ -41,7 +42,8 @@ extension Log {
         if segments.contains(number) { repairs.suspects.insert(number) }
     }
 
-    /// Reads a whole segment and finds its damaged parts and the journal positions that they may have held.
+    /// Reads a whole segment to find its damaged parts. Also determines which records, by journal position, may have
+    /// been in those parts.
     private mutating func examine(_ number: UInt32, into found: inout FoundDamage) throws(StorageError) {
         let segment = segments[number]
         var parts: [Repairs.Part] = []
@@ -78,8 +80,8 @@ extension Log {
         recordDamage(parts, journals.missingRuns, of: number, into: &found)
     }
 
-    /// Sets `before` on the damaged parts found since the last readable record. `sequence` belongs to the first
-    /// readable record after them.
+    /// Call it for the first readable record after damage. Sets `before` to that record's `sequence` in all damaged
+    /// parts that have no upper bound yet.
     private static func setUpperBound(of parts: inout [Repairs.Part], before sequence: UInt64) {
         for index in parts.indices.reversed() {
             guard parts[index].before == .max else { return }
@@ -111,7 +113,7 @@ extension Log {
         repairs.version += 1
     }
 
-    /// Marks exactly the messages in these parts as damaged, and clears the mark of all others in the segment.
+    /// Marks the messages in these parts as damaged, and all other messages of the segment as undamaged.
     private mutating func markEntries(of number: UInt32, _ parts: [Repairs.Part]) {
         for key in Array(topics.keys) {
             let (damaged, whole) = topics[key]!.markDamaged(inSegment: number, parts.map(\.range))
@@ -120,7 +122,7 @@ extension Log {
         }
     }
 
-    /// Subtracts a damaged message from the live bytes of its segment.
+    /// Subtracts the size of a damaged message from the `liveBytes` of its segment.
     mutating func subtractLiveBytes(_ entry: Entry) {
         guard entry.segment > 0, !entry.flags.contains(.expired) else { return }
         segments.subtractLiveBytes(Int(entry.size), from: entry.segment)
@@ -150,7 +152,8 @@ extension Log {
     }
 }
 
-/// Tracks the position of each journal while a segment is read, to find the positions that damaged parts may have held.
+/// Tracks the last position read in each journal while a segment is examined. A jump in the positions shows which
+/// records may have been in a damaged part.
 private struct JournalPositions {
     private struct Journal: Hashable {
         let origin: Origin

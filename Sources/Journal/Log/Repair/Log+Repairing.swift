@@ -8,7 +8,8 @@ package struct RepairSummary: Sendable, Equatable {
 }
 
 extension Log {
-    /// Buffers records that a peer returned. They are written once every request for their segment is answered.
+    /// Buffers records that a peer sent for a repair. They are written to their segment once peers have answered all
+    /// requests for that segment.
     package mutating func repair(_ records: [Record]) {
         for record in records {
             guard let number = segment(wanting: record, after: 0, isOpen: true) else { continue }
@@ -78,12 +79,12 @@ extension Log {
             return (!damage.found.isEmpty || isHeader) && damage.missingRuns.allSatisfy { $0.state != .wanted }
         }
         guard let number = ready else { return nil }
-        // Waiting reads can continue: they find the repaired records or a permanent gap.
+        // Wake the waiting reads. They now find either the repaired records or a permanent gap.
         defer { repairs.version += 1 }
         if number == segments.order.last { try endSegment() }
-        // Write a checkpoint first, to record that the next segment is synced. The next segment's header stores this
-        // segment's length, and the repair changes that length. Recovery could mistake that mismatch for an unfinished
-        // write.
+        // The repair changes this segment's length, but the next segment's header still stores the old length. Recovery
+        // could mistake this mismatch for an unfinished write. To prevent that, first write a checkpoint, which records
+        // that the next segment is synced.
         try writeCheckpoint()
         return try insert(repairs.damaged[number]!, into: number)
     }
@@ -93,7 +94,8 @@ extension Log {
         let (placed, left) = arrange(damage, in: segment)
         var draft = SegmentDraft(of: segment, durable: durable)
         var records = placed[...]
-        // Leave a hole for missing records that an unreachable member may still have. A later repair can fill it.
+        // An unreachable member may still have some of the missing records. Leave a hole for them, so that a later
+        // repair can insert them.
         let missing = missingParts(of: damage)
         var holes: [(after: UInt64, before: UInt64)] = []
         var last = segment.firstSequence > 0 ? segment.firstSequence - 1 : 0
@@ -143,17 +145,18 @@ extension Log {
         return RepairSummary(file: segment.name, records: placed.count)
     }
 
-    /// The damaged parts whose records an unreachable member may still have.
+    /// The damaged parts whose records are still missing but may exist on an unreachable member.
     private func missingParts(of damage: Repairs.Damage) -> [Repairs.Part] {
         let open = damage.missingRuns.filter { $0.state == .unavailable }
         return damage.parts.enumerated().filter { index, _ in open.contains { $0.parts.contains(index) } }
             .map(\.element)
     }
 
-    /// Assigns local sequences to recovered records. A record gets its original sequence if the index still has it.
-    /// Otherwise it gets an unused sequence in a damaged part that may have contained the record.
+    /// Assigns local sequence numbers to recovered records. A record gets its original number if the index still has
+    /// it. Otherwise the record gets an unused number from a damaged part in which it may have been.
     ///
-    /// Records that do not fit may belong to a later damaged segment that is missing the same journal positions.
+    /// Records that get no number are returned in `left`. They may belong to a later damaged segment that lacks the
+    /// same journal positions.
     private func arrange(
         _ damage: Repairs.Damage, in segment: Segment
     ) -> (placed: [(sequence: UInt64, record: Record)], left: [Record]) {
@@ -166,8 +169,8 @@ extension Log {
                 let entry = topics[TopicGeneration(name: message.topic, generation: message.generation)]?.entry(
                     of: record.partition(of: message), offset: message.offset)
             {
-                // A message with an undamaged entry is not lost. A message with a damaged entry returns to its original
-                // location.
+                // If the message's entry is undamaged, the message needs no repair. If the entry is damaged, the
+                // message goes back to its original location.
                 guard entry.flags.contains(.damaged) else { continue }
                 guard entry.segment == segment.number else {
                     elsewhere.append(record)
@@ -182,8 +185,8 @@ extension Log {
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
         for (index, part) in damage.parts.enumerated() {
             var next = part.after + 1
-            // A part has a limited number of free sequences. Give priority to the records that have the fewest later
-            // parts to go into.
+            // A part has a limited number of unused sequence numbers. Some records could also go into a later part, so
+            // give priority to the records whose last possible part comes first.
             let here = waiting.indices.filter { waiting[$0].parts.contains(index) }.sorted { left, right in
                 (waiting[left].last, left) < (waiting[right].last, right)
             }
@@ -267,7 +270,8 @@ extension Log {
         }
     }
 
-    /// Updates a segment's damage after a repair. Keeps only the holes that an unreachable member may still fill.
+    /// Updates the list of a segment's damaged parts after a repair. A part stays on the list only if an unreachable
+    /// member may still have its records.
     private mutating func keepUnavailable(
         _ damage: Repairs.Damage, of number: UInt32, _ holes: [(after: UInt64, before: UInt64)]
     ) {

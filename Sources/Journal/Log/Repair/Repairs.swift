@@ -2,8 +2,9 @@ import Model
 
 /// The damage in the log, and the records received to repair it.
 ///
-/// The log finds damage and the journal positions that may be affected. Its owner requests those records from peers and
-/// reports the result. Until then, reads wait and peers are not told that the records are absent.
+/// The log finds the damage and determines which records may be lost. The log's owner requests those records from peers
+/// and passes the result to the log. Until the result arrives, reads that need the records wait, and the log does not
+/// report the records to peers as permanently missing.
 struct Repairs: Sendable {
     /// The damage in one segment.
     struct Damage: Sendable {
@@ -14,14 +15,14 @@ struct Repairs: Sendable {
         var foundBytes = 0
     }
 
-    /// A damaged byte range of a file. Its records have sequences between `after` and `before`.
+    /// A damaged byte range of a file. The records in it had local sequence numbers between `after` and `before`.
     struct Part: Sendable, Equatable {
         var range: Range<Int>
         let after: UInt64
         var before: UInt64
     }
 
-    /// Positions of one journal that damaged parts may have contained.
+    /// A range of positions in one journal. The records at these positions may have been in damaged parts.
     struct MissingRun: Sendable {
         let run: AbsentRun
         /// The first and last damaged part that may have contained these positions.
@@ -40,28 +41,31 @@ struct Repairs: Sendable {
 
     /// The known damage in each segment, keyed by segment number.
     var damaged: [UInt32: Damage] = [:]
-    /// Segments in which a read found damage and that must be examined.
+    /// The segments that must be examined because a read found damage in them.
     var suspects: Set<UInt32> = []
     /// Whether the log's owner handles repairs. If not, damaged records are treated as lost.
     var isEnabled = false
-    /// Increases whenever a waiting read may be able to continue.
+    /// A counter that increases whenever waiting reads should be tried again.
     var version: UInt64 = 0
     var counters = RepairCounters()
 
-    /// Whether a repair is pending that reads should wait for.
+    /// Whether reads must wait for a pending repair.
     var isPending: Bool {
         isEnabled
             && (!suspects.isEmpty
                 || damaged.values.contains { !$0.found.isEmpty || $0.missingRuns.contains { $0.state == .wanted } })
     }
 
-    /// Returns the lowest local sequence at which a pending repair may insert a record from this range of positions;
-    /// nil if no repair is pending for the range. The range may be reported as absent only if the result is nil.
+    /// Checks whether a pending repair may still restore a record at the journal positions `from...to`.
+    ///
+    /// - Returns: the lowest local sequence number that such a record could get. The result is nil if no repair is
+    ///   pending for these positions. Only then may they be reported to peers as absent.
     func firstRecoverable(_ origin: Origin, _ slot: Slot, from: UInt64, to: UInt64) -> UInt64? {
         guard isEnabled, !damaged.isEmpty else { return nil }
         return damaged.values.compactMap { damage in
             damage.missingRuns.filter { missing in
-                // A settled request still counts as pending until the received records are written to the segment.
+                // Even after all peers have answered, the repair is pending until their records are written to the
+                // segment.
                 (missing.state != .settled || !damage.found.isEmpty) && missing.run.origin == origin
                     && missing.run.slot == slot && missing.run.from <= to && missing.run.to >= from
             }
@@ -90,7 +94,8 @@ package struct RepairCounters: Sendable, Equatable {
 package struct FoundDamage: Sendable {
     /// Newly found damaged parts.
     package var holes: [LogHole] = []
-    /// The journal positions that the damaged parts may have held. They must be requested from peers.
+    /// The journal positions of the records that may have been in the damaged parts. These records must be requested
+    /// from peers.
     package var wanted: [AbsentRun] = []
 
     package init() {}

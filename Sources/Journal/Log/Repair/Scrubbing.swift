@@ -29,8 +29,8 @@ extension Log {
         return completeScrub(try ticket.perform(on: storage))
     }
 
-    /// Like ``scrub()``, but leaves the disk access to the returned ticket. Returns nil if this pass has checked all
-    /// closed segments.
+    /// Like ``scrub()``, but does not read from the disk. It returns a ticket, which the caller uses to do the disk
+    /// reads. Returns nil if this pass has checked all closed segments.
     package mutating func beginScrub() -> ScrubTicket? {
         guard scrubbing.segment.map(segments.contains) == true || scrubNextSegment() else { return nil }
         return scrubbing.segment.map {

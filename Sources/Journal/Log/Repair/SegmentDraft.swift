@@ -1,6 +1,7 @@
 import Model
 
-/// Builds the new content of a segment that is rewritten, from the records to keep and the recovered records.
+/// Builds the new content of a segment that is being rewritten. The content consists of the records to keep and the
+/// records recovered from peers.
 struct SegmentDraft {
     /// The location of a message in the new file.
     struct Location {
