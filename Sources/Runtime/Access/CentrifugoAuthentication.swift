@@ -22,8 +22,8 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
     func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]? {
         let node = node.value
         if settings.usesRoles, node.ignoresTokens {
-            // If every client is an admin, forged claims give no extra rights. Accept the claims unverified, so that an
-            // application can run unchanged.
+            // This node has no authentication. If anonymous clients are admins, forged claims give no extra rights. In
+            // that case, accept the claims without verifying them, so that an existing application runs unchanged.
             let parts = token.utf8.split(separator: UInt8(ascii: "."), maxSplits: 3)
             return node.anonymousRole == AccessPolicy.admin && parts.count == 3 ? base64URLDecode(parts[1]) : nil
         }

@@ -28,7 +28,7 @@ package struct Authentication: Sendable {
     package let users: UserFile
     /// The role of clients without credentials; nil if they are refused.
     package let anonymousRole: String?
-    /// Origins whose pages can use the cookie, such as `https://app.example`.
+    /// The origins of the web pages that may authenticate with the cookie, such as `https://app.example`.
     package let origins: [String]
     /// The host names that clients without credentials may use to reach the node.
     package let hosts: HostNames
@@ -65,9 +65,9 @@ package struct Authentication: Sendable {
 
     /// Authenticates a request.
     ///
-    /// Cookies and anonymous access are accepted only from pages of an allowed origin. Otherwise any web page that a
-    /// user visits could use a broker that only the user's machine can reach. Anonymous requests also need a known
-    /// `Host`, see ``HostNames``.
+    /// Cookies and anonymous access are accepted only from pages of an allowed origin. Otherwise, any website could
+    /// make a visitor's browser send requests to a broker in the visitor's private network. Anonymous requests also
+    /// need a known `Host`, see ``HostNames``.
     package func principal(for credentials: Credentials, at wall: WallTime) -> Result<Principal, Refusal> {
         if let token = credentials.token, !ignoresTokens { return verifier.verify(token, at: wall) }
         let isAllowed = allows(origin: credentials.origin, host: credentials.host)
@@ -90,8 +90,11 @@ package struct Authentication: Sendable {
         return .success(anonymous)
     }
 
-    /// Whether anonymous requests with this `Host` header are accepted. Known host names always are. A page from an
-    /// allowed origin may use any name. A non-browser client may use any name without a dot.
+    /// Whether anonymous requests with this `Host` header are accepted. They are accepted in three cases:
+    ///
+    /// - The host name is known.
+    /// - The request comes from a page of an allowed origin.
+    /// - The client is not a browser, and the host name has no dot.
     private func allows(host: String, origin: String?) -> Bool {
         if hosts.contains(host) { return true }
         guard let origin else { return HostNames.isLocalName(host) }

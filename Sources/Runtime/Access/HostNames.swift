@@ -3,9 +3,11 @@ import Model
 /// The host names that clients without a token may use to reach the node. This protects against DNS rebinding.
 ///
 /// An attacker can make the name of their website resolve to this machine. The browser then treats the website and the
-/// node as the same origin. But the `Host` header still has the website's name, so unknown names are refused. IP
-/// addresses are always accepted, because rebinding needs a DNS name. So a client can also reach a node in a container
-/// by the host's IP address and a published port.
+/// node as the same origin. But the `Host` header still has the website's name, so the node can stop the attack by
+/// refusing unknown names.
+///
+/// IP addresses are always accepted, because rebinding needs a DNS name. For example, a client can reach a node in a
+/// container through the host's IP address and a published port.
 package struct HostNames: Sendable {
     private let names: Set<String>
 

@@ -3,9 +3,9 @@ import Model
 /// Delays logins after wrong passwords.
 ///
 /// Failures are counted for each address, and for each pair of address and user name. They are never counted for a user
-/// name alone, because then anybody could lock out any user (OWASP, "Blocking Brute Force Attacks"). After some free
-/// attempts, each failure doubles the delay. An attempt that comes too early is refused without checking the password,
-/// and is not counted.
+/// name alone, because then anybody could lock out any user (OWASP, "Blocking Brute Force Attacks"). The first few
+/// failures cause no delay. After those, each failure doubles the delay. An attempt that comes too early is refused
+/// without checking the password, and is not counted.
 package struct LoginThrottle: Sendable {
     /// Delays begin once an address has sent this many wrong passwords for the same user.
     package static let freeAttemptsForUser = 5
@@ -52,7 +52,7 @@ package struct LoginThrottle: Sendable {
         let keys = [Key.address(address), .user(user, address)]
         let blocked = keys.map { failures($0).blocked }.max() ?? .zero
         guard blocked <= now else { return blocked - now }
-        // Once the free attempts are used up, start the next delay before checking this password. Otherwise parallel
+        // If this attempt is subject to delays, start the next delay before checking this password. Otherwise parallel
         // attempts would bypass the delay.
         for key in keys where failures(key).count >= key.freeAttempts { block(key, at: now) }
         return nil

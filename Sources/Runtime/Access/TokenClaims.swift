@@ -19,7 +19,8 @@ struct TokenClaims {
         } catch {
             throw .authenticationFailed("the token's claims are not a JSON object without repeated keys")
         }
-        // A Centrifugo subscription token grants access to only one channel, so it must not get the default role.
+        // A token with `channel` is a Centrifugo subscription token. It grants access to only one channel, so it must
+        // not get the default role.
         if fields[3] == nil, fields[8] != nil {
             throw .authenticationFailed("a token with \"channel\" and without \"roles\" is only valid for subscribing")
         }
@@ -27,7 +28,8 @@ struct TokenClaims {
 
     var passwordID: String? { fields[7]?.string }
 
-    /// Checks the times against `wall` and returns the principal. A token without `exp` does not expire.
+    /// Checks `exp` and `nbf` against the current time `wall`, and returns the principal. A token without `exp` does
+    /// not expire.
     ///
     /// - Parameter defaultRole: the role of a token without the claim `roles`. A token whose `roles` is an empty list
     ///   gets no role.

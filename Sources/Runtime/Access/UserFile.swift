@@ -8,7 +8,7 @@ import Model
 package struct UserFile: Sendable {
     /// The first line of the file.
     package static let header = "roost-users 1"
-    /// The maximum length of a password in bytes. Longer ones are refused unchecked.
+    /// The maximum length of a password in bytes. Longer passwords are refused without being hashed.
     package static let maximumPasswordBytes = 1_024
 
     /// One user.

@@ -2,7 +2,8 @@ import Foundation
 
 /// Checks the names of users and groups in tokens.
 package enum UserName {
-    /// What is wrong with a user's name, phrased as the end of a sentence; nil if it is valid.
+    /// Describes what is wrong with a user's name, as the end of a sentence such as "the name …". Returns nil if the
+    /// name is valid.
     package static func flaw(in name: String) -> String? {
         // Names that start with `$` are reserved for the node's internal publishers.
         if name.utf8.first == UInt8(ascii: "$") { return "begins with $, which is reserved for the system" }
@@ -11,9 +12,9 @@ package enum UserName {
 
     /// Whether a name is in Unicode's normal form C (UAX #15).
     ///
-    /// Swift considers two spellings of the same text equal: "Kim" can also be written with a kelvin sign. An identity
-    /// provider may treat the two as different users. Only one spelling is accepted, so that nobody gets the rights of
-    /// another user.
+    /// Unicode can encode the same text in several ways. For example, the K in "Kim" can also be the kelvin sign
+    /// (U+212A). Swift considers the two spellings equal, but an identity provider may treat them as different users.
+    /// Only one spelling is accepted, so that nobody can get the rights of another user.
     static func isComposed(_ name: String) -> Bool {
         name.utf8.allSatisfy { $0 < 0x80 } || name.precomposedStringWithCanonicalMapping.utf8.elementsEqual(name.utf8)
     }

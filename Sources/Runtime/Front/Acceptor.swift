@@ -1,11 +1,12 @@
 import NIOCore
 import NIOSSL
 
-/// The handler of a listening socket. It passes each new connection to its loop, which admits it and adds its first
-/// handlers.
+/// The handler of a listening socket. It passes each new connection to the event loop that will serve it. That loop
+/// checks the connection limits and adds the first channel handlers.
 ///
-/// It replaces the child options and the child initializer of `ServerBootstrap`. These need several futures for each
-/// option, and pass each connection between the two loops three times.
+/// This class replaces the child options and the child initializer of `ServerBootstrap`, which are slower. They need
+/// several futures for each option. They also pass each connection three times between the accepting loop and the
+/// serving loop.
 final class Acceptor: ChannelInboundHandler, Sendable {
     typealias InboundIn = any Channel
 
@@ -30,8 +31,9 @@ final class Acceptor: ChannelInboundHandler, Sendable {
         } else {
             channel.eventLoop.execute { self.admit(channel) }
         }
-        // Skip the bootstrap's handler, and do what the end of the pipeline does: queue a task that activates the
-        // channel unless it is closed. A loop runs its tasks in order, so `admit` comes first.
+        // Bypass the handler of `ServerBootstrap` and call the end of the pipeline directly. This call queues a task
+        // that activates the new channel, unless the channel is closed by then. A loop runs its tasks in order, so
+        // `admit` runs before that task.
         context.channel._channelCore.channelRead0(data)
     }
 

@@ -7,21 +7,21 @@ import NIOCore
 /// ``Hub``. Confined to its loop.
 ///
 /// This class implements what all protocols share: how a session starts and ends, and how bytes are sent. Bytes are
-/// sent at the end of the loop's tick (see ``Outbound``). If the queued output exceeds the high watermark, the shard
-/// stops live deliveries to this connection.
+/// sent at the end of the event loop's current iteration (see ``Outbound``). If the queued output exceeds the high
+/// watermark, the connection is *congested*, and the broker stops live deliveries to it.
 class ClientConnection: ChannelInboundHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundOut = ByteBuffer
 
-    /// The wire form in which the client receives events.
+    /// How events are encoded and framed for this client. See ``WireForm``.
     var form: WireForm.Index
     let loop: FrontLoop
     let dialect: any Dialect
     /// The client's address, if known.
     let address: NetworkAddress?
     var outbound = Outbound(descriptor: nil)
-    /// Output that is written after everything in `outbound`. The connection stays congested until all of it is
-    /// written.
+    /// Output that waits for a slow client. It is written after everything in `outbound`. The connection counts as
+    /// congested until the whole backlog is written.
     var backlog: Backlog?
     /// The number of presence and typing events written since the connection became congested.
     var unreadPresenceEvents = 0
@@ -33,15 +33,16 @@ class ClientConnection: ChannelInboundHandler {
     private(set) var isCongested = false
     /// Whether the client is being moved to another node. If so, the node no longer reads from the client.
     private(set) var isMoving = false
-    /// Whether the client is a console. Consoles stay connected when an operator drains the node.
+    /// Whether the client is the admin console. Consoles stay connected when an operator drains the node.
     var isConsole = false
     /// The state that is needed to open the session; nil afterwards.
     private var opening: ClientOpening?
     private var permit: ConnectionPermit?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
     private var endReason: String?
-    /// Whether output, including the upgrade response, is held back until the protocol's initial subscriptions are
-    /// active. This ensures that the client misses no message published after it sees the connection open.
+    /// Whether output is held back until the protocol's initial subscriptions are active. This includes the upgrade
+    /// response. So when the client sees that the connection is open, it is already subscribed and cannot miss a
+    /// message.
     private(set) var isOutputHeld = false
 
     enum Stage {
@@ -68,7 +69,8 @@ class ClientConnection: ChannelInboundHandler {
         self.opening = nil
         permit = loop.removePermit(of: context.channel)
         if !opening.isSecure { outbound = Outbound(descriptor: descriptor(of: context)) }
-        // Opening the session sends a notice, so the upgrade response (`greeting`) must be written first.
+        // Opening the session already sends a notice to the client. The upgrade response (`greeting`) must be written
+        // before that notice.
         let connection = loop.open(
             { connection in
                 self.connection = connection
@@ -92,7 +94,7 @@ class ClientConnection: ChannelInboundHandler {
         if !outbound.queue.isEmpty { needsFlush() }
     }
 
-    /// Submits requests that the dialect generated itself.
+    /// Submits requests that the protocol adapter (`Dialect`) generated itself.
     func submitDialectRequests(_ requests: [(connection: ConnectionID, request: Request)]) {
         if !requests.isEmpty { loop.submit(requests) }
     }
@@ -165,7 +167,7 @@ class ClientConnection: ChannelInboundHandler {
 
     // MARK: Behavior of the subclasses
 
-    /// The sessions of the connection's branches.
+    /// The additional sessions of this connection. See ``BranchID``.
     var branchConnections: [ConnectionID] { [] }
 
     /// Called when output is no longer congested.
@@ -194,16 +196,16 @@ class ClientConnection: ChannelInboundHandler {
     /// Closes the connection with a WebSocket close code and a reason.
     func close(code: UInt16, _ reason: String) {}
 
-    /// Stops reading from the client for good.
+    /// Permanently stops reading from the client.
     func stopReading() {}
 
     // MARK: The end
 
     /// Moves the client to another node.
     ///
-    /// A member of a queue group first gets up to ``ackLimit`` to acknowledge the messages that it has received. Then
-    /// the node stops reading, waits up to ``moveLimit`` for pending replies, tells the client where to reconnect, and
-    /// closes with 1012.
+    /// 1. If the client is a member of a queue group, the node waits up to ``ackLimit`` for its acknowledgements.
+    /// 2. The node stops reading from the client, and waits up to ``moveLimit`` for pending replies.
+    /// 3. The node tells the client where to reconnect, and closes the connection with code 1012.
     func move(retryAfter delay: Duration, nodes: [String]) {
         wait(until: loop.stopGroupDeliveries, deadline: loop.settings.clock().monotonic + Self.ackLimit) { [self] in
             guard !isMoving else { return }
@@ -220,7 +222,8 @@ class ClientConnection: ChannelInboundHandler {
 
     /// How long a draining node waits for the acks of group members. Messages without an ack are delivered again.
     static let ackLimit: Duration = .seconds(10)
-    /// How long a move waits for pending replies. It exceeds the timeouts of `stored` and `replicated`.
+    /// How long the node waits for pending replies before it moves a client to another node. This is longer than the
+    /// timeout of a publish that waits for `stored` or `replicated`.
     static let moveLimit: Duration = .seconds(6)
 
     /// Calls `action` when the condition holds or the deadline has passed, unless the connection closes first.

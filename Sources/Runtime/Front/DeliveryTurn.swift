@@ -2,10 +2,10 @@ import Model
 
 /// Limits how long a loop delivers messages from its mailbox before it checks its sockets again.
 ///
-/// A loop handles new records before it polls its sockets. Without this limit, a loop with a backlog would not read
-/// from its clients until the other nodes and loops stopped publishing.
+/// A loop handles new records before it polls its sockets. Without this limit, a steady flow of records from other
+/// nodes and loops could keep the loop from ever reading its own clients' requests.
 struct DeliveryTurn {
-    /// The largest number of records delivered together: 512.
+    /// The maximum number of records that are delivered together: 512. Such a group is called a slice.
     static let slice = 512
     /// How long a loop may deliver messages without checking its sockets: 5 ms. This period is called a turn.
     static let length: Duration = .milliseconds(5)

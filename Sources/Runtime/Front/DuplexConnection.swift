@@ -4,14 +4,14 @@ import Model
 import NIOCore
 import WebSocket
 
-/// A connection on which both sides send messages, over WebSocket or plain TCP. It performs the steps that the protocol
-/// (the dialect) returns.
+/// A connection on which both sides send messages, over WebSocket or plain TCP. The protocol adapter (`Dialect`)
+/// decides what to do with each message, and this class carries out the decisions.
 ///
 /// If a client keeps sending requests without reading the replies, the node stops reading from it once the unread
 /// replies exceed a limit.
 class DuplexConnection: ClientConnection {
-    /// The dialect as a ``TranslatingDialect``; nil if it is not one. Calling it directly avoids the overhead of
-    /// ``DialectStep``s.
+    /// The protocol adapter, if it conforms to ``TranslatingDialect``; otherwise nil. Calling it through this property
+    /// avoids the overhead of ``DialectStep``s.
     let translator: (any TranslatingDialect)?
     /// The negotiated compression window; nil for no compression.
     let window: DeflateWindow?
@@ -19,9 +19,9 @@ class DuplexConnection: ClientConnection {
     private var unreadReplies = 0
     /// Whether the shard has asked to stop reading from this client.
     private(set) var isHeld = false
-    /// The branches of the connection; nil until the first one opens.
+    /// The additional sessions of this connection (see ``BranchID``); nil until the first of them opens.
     private var branches: ClientBranches?
-    /// Timer for steps that the dialect has scheduled.
+    /// Timer for steps that the protocol adapter has scheduled.
     private var dueTimer: DueTimer?
     private var isPausedByDialect = false
     /// Whether reading is paused until the control plane has forwarded the queued replies. See ``QueuedReplies``.
@@ -69,7 +69,7 @@ class DuplexConnection: ClientConnection {
         for step in steps { perform(step, .text, &requests) }
     }
 
-    /// Performs a step of the dialect. Consecutive requests are submitted together.
+    /// Performs a step that the protocol adapter returned. Consecutive requests are submitted together.
     private func perform(
         _ step: DialectStep, _ opcode: Opcode, _ requests: inout [(connection: ConnectionID, request: Request)]
     ) {
@@ -81,7 +81,8 @@ class DuplexConnection: ClientConnection {
             let session = loop.open(branch, of: self, connection)
             open.insert(branch, form, as: session)
             branches = open
-            // A new branch inherits the connection's congestion, so its events are also served from the log.
+            // If the connection is congested, so is the new branch. Its events are then read from the log instead of
+            // being delivered live.
             if isCongested { loop.congested(session) }
         case .requestOn(let branch, let request):
             guard let session = branches?.connection(of: branch) else { return }
@@ -111,7 +112,8 @@ class DuplexConnection: ClientConnection {
         }
     }
 
-    /// A no-op request, submitted with each branch request to charge it to the connection's rate limit.
+    /// A request that does nothing. Whenever a branch submits a request, the main session submits this request too. In
+    /// this way, the requests of branches count towards the connection's rate limit.
     private static let rateLimitCharge = Request(
         reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
 
@@ -223,7 +225,7 @@ class DuplexConnection: ClientConnection {
 
     override func stopReading() { setReading(false) }
 
-    /// Writes the dialect's last message, if it has one. Call it just before closing.
+    /// Writes the protocol's final message to the client, if the protocol has one. Call it just before closing.
     func writeLastMessage(code: UInt16, _ reason: String) {
         discardBacklog()
         if let message = dialect.lastMessage(beforeClosingWith: code, reason: reason) { write(frame(.binary, message)) }
@@ -242,8 +244,8 @@ class DuplexConnection: ClientConnection {
         }
     }
 
-    /// Renews the token of a password login. The client cannot do this, because it never sees the token. If the user no
-    /// longer exists, the token expires and the connection ends.
+    /// Renews the token of a client that logged in with a password. The client cannot do this itself, because it never
+    /// sees the token. If the user no longer exists, the token expires and the connection ends.
     private func renewLogin() {
         guard let loginToken, let logins = loop.logins else { return }
         let result = Result { () throws(Refusal) -> String in try logins.renew(loginToken).token }

@@ -21,7 +21,7 @@ package final class DurabilityGauge: Sendable {
 
     /// Returns the last durable local sequence number, and requests a wakeup when it advances.
     ///
-    /// A concurrent ``advance(to:)`` is never missed: either this call returns the new number, or that call sees the
+    /// A concurrent update is never missed: either this method returns the new number, or ``advance(to:)`` sees the
     /// wakeup request.
     ///
     /// - Parameter begun: called if the loop was not waiting before.

@@ -8,7 +8,7 @@ import NIOSSL
 
 /// Everything in a node that serves clients: the event loops, the listeners, and HTTP.
 package struct Front: Sendable {
-    /// One port for each loop, ordered by loop index.
+    /// The handles through which other threads call the event loops, ordered by loop index.
     package let ports: [FrontPort]
     private let group: MultiThreadedEventLoopGroup
     private let shared: FrontShared
@@ -119,7 +119,8 @@ package struct Front: Sendable {
     /// Number of connections that are currently served by HTTP.
     package var httpConnections: Int { shared.http.servedCount }
 
-    /// Moves all clients to one of `nodes` at random times within the window, and closes them with 1012.
+    /// Tells all clients to reconnect to one of `nodes`, and closes their connections with code 1012. Each client is
+    /// moved at a random time within `window`.
     ///
     /// From now on, new upgrades and requests are refused with 503. Requests for monitoring are still answered.
     package func drain(within window: Duration, nodes: [String]) async {
@@ -127,7 +128,7 @@ package struct Front: Sendable {
         for port in ports { await port.drain(within: window, nodes: nodes) }
     }
 
-    /// Pauses the queue groups of all loops and writes their progress. Returns whether no message is in flight.
+    /// Pauses the queue groups of all loops and saves their progress. Returns whether no message is in flight.
     package func pauseGroups() async -> Bool {
         var isIdle = true
         for port in ports { isIdle = await port.pauseGroups() && isIdle }

@@ -7,7 +7,8 @@ package struct FrontCounters: Equatable, Sendable {
         case upgraded
         /// Connections that became event streams over HTTP.
         case streams
-        /// Connections closed at once because the node or the address was far over its limit.
+        /// Connections that were closed at once, because they exceeded the node's or the address's connection limit by
+        /// more than the allowed margin.
         case turnedAway
         /// Request heads that were too large or had too many lines.
         case largeHeads
@@ -43,7 +44,7 @@ package struct FrontCounters: Equatable, Sendable {
         case bytesAfterCompression
         /// Connections closed because a compressed message was invalid or too large when inflated.
         case inflateRefusals
-        /// Webhook events that their receiver accepted.
+        /// Webhook events that the receiving server accepted.
         case webhooksDelivered
         /// Webhook events that were dropped without being delivered.
         case webhooksDropped

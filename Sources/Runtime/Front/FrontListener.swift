@@ -7,7 +7,7 @@ import NIOSSL
 
 /// State that all loops share for new connections.
 final class FrontShared: Sendable {
-    /// The information about this node that the protocol of each new connection receives.
+    /// Information about this node. It is passed to the protocol adapter of each new connection.
     let conversation: ConversationContext
     let http: HTTPTakeover
     let admission: AdmissionControl
@@ -57,8 +57,8 @@ package struct FrontListener: Sendable {
                 channel: try await bootstrap.bind(host: hostPort.host, port: Int(hostPort.port)).get())
         }
         let channel = try await bootstrap.withBoundSocket(socket).get()
-        // Restore the backlog: SwiftNIO has called `listen` on the socket again with its default of 128. If more
-        // connections than that arrived at once, some would fail or wait a second or more.
+        // Restore the length of the listen queue. SwiftNIO has called `listen` on the socket again, with its default
+        // length of 128. If more than 128 connections arrived at once, some would fail or wait a second or more.
         try await channel.eventLoop.submit {
             try channel.pipeline.syncOperations.withUnsafeTransportIfAvailable(of: NIOBSDSocket.Handle.self) { socket in
                 guard Glibc.listen(socket, backlog) == 0 else { throw IOError(errnoCode: errno, reason: "listen") }

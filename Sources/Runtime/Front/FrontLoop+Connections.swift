@@ -89,7 +89,7 @@ extension FrontLoop {
         return page
     }
 
-    /// The clients in a range of connection indexes that match the search.
+    /// The clients that match the search and whose connection index is in `indexes`.
     private func clients(_ indexes: Range<Int>, _ search: ConnectionSearch) -> [ClientConnection] {
         indexes.compactMap { index in
             guard case .client(let client) = owners[index], client.stage == .open,
@@ -109,8 +109,8 @@ extension FrontLoop {
         }
     }
 
-    /// Disconnects a user's clients, scanning a limited number of connections from index `first`. Returns how many were
-    /// disconnected, and the index at which to continue.
+    /// Disconnects a user's clients. One call checks a limited number of connections, starting at index `first`.
+    /// Returns how many clients were disconnected, and the index at which to continue.
     func disconnect(user: String, from first: UInt32) -> (count: Int, next: UInt32?) {
         let end = min(owners.count, Int(first) + ConnectionSearch.scanLimit)
         let found = clients(min(Int(first), end)..<end, ConnectionSearch(user: user)).compactMap(\.connection)

@@ -4,7 +4,7 @@ import Model
 import NIOCore
 
 extension FrontLoop {
-    /// Performs an effect that the shard requested.
+    /// Performs an effect: an action that this loop's part of the broker (the shard) has requested.
     func execute(_ effect: ShardEffect) {
         switch effect {
         case .reply(let connection, let reference, let reply): self.reply(connection, reference, reply)

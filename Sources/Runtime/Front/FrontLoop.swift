@@ -4,12 +4,12 @@ import Dialects
 import Model
 import NIOCore
 
-/// One event loop's part of the front: its shard, its hub and its connections. Confined to the loop, so it needs no
-/// locks.
+/// Serves the clients of one event loop. It owns their connections, the loop's part of the broker (the *shard*), and
+/// the lists of live subscribers (the ``Hub``). Confined to the loop, so it needs no locks.
 ///
-/// Requests, records and answers go into the shard, which returns effects. The loop performs them in order. If an
-/// effect closes or congests a connection, the loop tells the shard. The resulting effects run after those already
-/// queued.
+/// The loop passes requests, records and answers to the shard. The shard returns *effects*, which describe the I/O to
+/// do, and the loop performs them in order. If a connection closes or becomes congested during an effect, the loop
+/// tells the shard. Any effects that result from this run after the effects that are already queued.
 package final class FrontLoop {
     package let index: Int
     package let eventLoop: any EventLoop
@@ -23,17 +23,17 @@ package final class FrontLoop {
     var compressor: FrameCompressor
     var hub = Hub()
     var owners: [SessionOwner?] = []
-    /// The wire forms in use on this loop, by index.
+    /// The encodings and framings that the clients of this loop use, by index. See ``WireForm``.
     var forms: [WireForm] = []
     let exchange: FrameExchange
-    /// Sends the same bytes to many sockets with one system call; nil if io_uring is unavailable, not faster, or
-    /// disabled.
+    /// Sends the same bytes to many sockets with one system call; nil if io_uring is unavailable or disabled, or if it
+    /// is not faster than separate calls.
     let sendRing: SendRing?
     /// The shared batches that are not sent yet. Exclusivity checks are off because every delivery accesses this
     /// property, and accesses never overlap.
     @exclusivity(unchecked) var batches = SharedBatches()
     var isFlushScheduled = false
-    /// Connections with frames in their own queues.
+    /// The connections that have unsent frames in their own output queues.
     var unflushed: [ClientConnection] = []
     /// Sockets to which fan-out may write directly, by connection index.
     var descriptors: ContiguousArray<CInt> = []
@@ -56,13 +56,14 @@ package final class FrontLoop {
     let pause: LoopPause
     /// Whether the next delivery from the mailbox is already scheduled.
     private var isDeliveryDue = false
-    /// Answers from the log that the shard has not seen yet. Each session has only a few reads at a time.
+    /// Results of log reads that are waiting to be passed to the shard. The queue stays short, because each session has
+    /// only a few reads at a time.
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
     /// Whether the processing of `pages` is already scheduled.
     private var arePagesDue = false
     private var presenceInbox = PresenceInbox()
-    /// The earliest time at which any connection may process more postponed input. Until then, NIO can read the
-    /// sockets. It reads them only when no task is due.
+    /// The earliest time at which any connection may continue with input that it has postponed. The pause until then
+    /// lets NIO read the sockets, which NIO does only when no task is due.
     var postponedInputResumes = NIODeadline.distantPast
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
@@ -72,7 +73,8 @@ package final class FrontLoop {
     private let sessionPrefix: String
     /// Whether the node is stopping or leaving.
     private var isDraining = false
-    /// The timers that move clients for an ``OperatorDrain``; nil if there is no such drain.
+    /// The timers that move clients to other nodes while an operator drains this node (``OperatorDrain``); otherwise
+    /// nil.
     private var operatorMoves: [Scheduled<Void>]?
     /// Whether the loop is closing all connections. New ones are closed at once.
     private(set) var isStopping = false
@@ -80,7 +82,7 @@ package final class FrontLoop {
     /// The owner of a session in the shard.
     enum SessionOwner {
         case client(ClientConnection)
-        /// A branch of a client's connection.
+        /// An additional session on a client's connection. See ``BranchID``.
         case branch(DuplexConnection, BranchID)
         /// A call from an HTTP endpoint that waits for its replies.
         case httpCall(HTTPCall)
@@ -151,7 +153,7 @@ package final class FrontLoop {
     /// Opens a session. `principal` is nil if the client has not authenticated yet.
     ///
     /// - Parameters:
-    ///   - rate: the rate limit in requests per second if the operator set none; nil for no limit.
+    ///   - rate: the default limit in requests per second, used if the operator set no limit; nil for no default.
     ///   - dialect: the name of the protocol, for operators.
     func open(
         _ owner: (ConnectionID) -> SessionOwner, principal: Principal?, rate: Int? = nil, speaking dialect: String
@@ -166,7 +168,7 @@ package final class FrontLoop {
         return connection
     }
 
-    /// Opens a session for a branch, with the same principal as its client.
+    /// Opens the session of a branch (see ``BranchID``). It has the same principal as the client's main session.
     func open(_ branch: BranchID, of client: DuplexConnection, _ connection: ConnectionID) -> ConnectionID {
         let session = number { _ in .branch(client, branch) }
         shard.open(session, branching: connection)
@@ -207,12 +209,13 @@ package final class FrontLoop {
 
     /// Called when the mailbox is no longer empty.
     func mailboxFilled() {
-        // Do not run ahead of a scheduled delivery: it was delayed so that the loop can check its sockets.
+        // If a delivery is already scheduled, wait for it. It was delayed on purpose, so that the loop can check its
+        // sockets.
         if !isDeliveryDue { deliver() }
     }
 
-    /// Delivers one slice of records from the mailbox. If more records remain or the turn is over, schedules the next
-    /// delivery for later, so that the loop can check its sockets first.
+    /// Delivers a limited number of records from the mailbox. If more records remain, or if the time limit
+    /// (``DeliveryTurn``) is reached, schedules the next delivery for later. The loop can then check its sockets first.
     private func deliver() {
         let now = settings.clock()
         turn.startSlice(at: now.monotonic)
@@ -267,8 +270,8 @@ package final class FrontLoop {
         if !arePagesDue { processPages() }
     }
 
-    /// Processes queued pages until the turn is over. Filtering a page can take long, and many can arrive at once, so
-    /// the loop checks its sockets in between.
+    /// Passes queued results of log reads to the shard, until the time limit (``DeliveryTurn``) is reached. Filtering a
+    /// result can take a long time, and many results can arrive at once, so the loop checks its sockets in between.
     private func processPages() {
         arePagesDue = false
         while let (id, result) = pages.popFirst() {
@@ -316,7 +319,7 @@ package final class FrontLoop {
         for event in events {
             switch event.key.scope.kind {
             case .member, .subscribers, .typing: presenceInbox.append(.event(event))
-            // These decide where the next request or job goes, so they cannot wait.
+            // These events decide which client gets the next request or job, so they must not wait in the queue.
             case .responder, .sharingConsumer, .groupMember: routing.append(event)
             }
         }
@@ -394,7 +397,7 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    /// The largest capacity of `effects` that is kept for the next input.
+    /// The array `effects` keeps its memory for reuse only if its capacity is at most this.
     private static let keptEffects = 256
 
     /// Performs effects until there are none.
@@ -422,7 +425,7 @@ package final class FrontLoop {
         scheduleWakeUp()
     }
 
-    /// Ends the loop's turn. Call it after all client output has been written to the sockets.
+    /// Finishes the handling of the current input. Call it after all client output has been written to the sockets.
     func endTurn() {
         ledger.endTurn()
         if shard.isMeasuring { shard.sent(at: settings.clock()) }
@@ -451,8 +454,8 @@ package final class FrontLoop {
         shard.advance(to: settings.clock(), into: &effects)
         executeEffects()
         guard shard.nextDeadline <= settings.clock().monotonic + DeliveryTurn.pause else { return }
-        // More work is due, and its timer would fire before the loop polls its sockets, so pause instead. Setting the
-        // wakeup time to zero prevents a new timer during the pause.
+        // More work is already due. A timer for it would fire before the loop polls its sockets, so use a pause instead
+        // of a timer. Setting the wakeup time to zero prevents a new timer during the pause.
         wakeUp?.timer.cancel()
         wakeUp?.at = .zero
         pause.then { if !self.isStopping { self.advance() } }
@@ -494,8 +497,8 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    /// Moves clients as ``drain(within:nodes:)`` does, except that consoles stay connected and the moves can be
-    /// cancelled.
+    /// Moves clients as ``drain(within:nodes:)`` does, with two differences: admin consoles stay connected, and the
+    /// moves can be cancelled.
     func startOperatorDrain(within window: Duration, nodes: [String]) {
         cancelOperatorDrain()
         operatorMoves = scheduleMoves(within: window, nodes: nodes) { !$0.isConsole }
@@ -533,7 +536,7 @@ package final class FrontLoop {
         return timers
     }
 
-    /// Pauses the queue groups and writes their progress. Returns whether no message is in flight.
+    /// Pauses the queue groups and saves their progress. Returns whether no message is in flight.
     func pauseGroups() -> Bool {
         defer { executeEffects() }
         return shard.pauseGroups(at: settings.clock(), into: &effects)
@@ -542,7 +545,8 @@ package final class FrontLoop {
     /// Stops delivering queue group messages to a connection. Returns whether it has no unacknowledged messages left.
     func stopGroupDeliveries(to connection: ConnectionID) -> Bool { shard.stopGroupDeliveries(to: connection) }
 
-    /// The maximum random reconnect delay. It keeps clients that are moved together from reconnecting together.
+    /// The maximum random delay before a moved client reconnects. With this delay, clients that are moved at the same
+    /// time do not all reconnect at the same time.
     private static let moveSpread: Duration = .milliseconds(500)
 
     /// Number of unanswered requests on a connection.
@@ -572,8 +576,8 @@ package final class FrontLoop {
         channels[ObjectIdentifier(channel)] = (channel, permit)
     }
 
-    /// Stops tracking a connection that becomes a ``ClientConnection``. Returns its permit, which the new owner must
-    /// end.
+    /// Stops tracking a connection that becomes a ``ClientConnection``. Returns the connection's permit. The new owner
+    /// must call `end()` on the permit when the connection closes.
     func removePermit(of channel: any Channel) -> ConnectionPermit? {
         channels.removeValue(forKey: ObjectIdentifier(channel))?.permit
     }

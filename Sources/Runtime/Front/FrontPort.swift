@@ -13,7 +13,7 @@ package struct FrontPort: Sendable {
     /// The local sequence number up to which this node's records are durable on a majority of the replicas.
     let replicas = DurabilityGauge()
 
-    /// Creates the loop's part of the front. Must be called on the loop.
+    /// Creates the ``FrontLoop`` of an event loop. Must be called on that event loop.
     package static func start(
         loop index: Int, on eventLoop: any EventLoop, settings: FrontSettings, shardSettings: ShardSettings,
         access: AccessPolicy, services: any NodeServices, authentication: Authentication, exchange: FrameExchange
@@ -64,10 +64,10 @@ package struct FrontPort: Sendable {
     /// Reports who joined, left, changed their state, or started or stopped typing, on any node.
     package func presenceChanged(_ events: [PresenceEvent]) { run { $0.presenceChanged(events) } }
 
-    /// Delivers a message from another event loop, of this node or a peer.
+    /// Delivers a message from another event loop. That loop may be on this node or on a peer.
     package func deliver(_ peerMessage: PeerMessage) { run { $0.deliver(peerMessage) } }
 
-    /// Hands an undeliverable message back to this loop, which sent it.
+    /// Returns a message to this loop, which sent it, because the message could not be delivered.
     package func returnUndelivered(_ peerMessage: PeerMessage) { run { $0.returnUndelivered(peerMessage) } }
 
     /// Reports which other nodes are alive and reachable.
@@ -113,8 +113,8 @@ package struct FrontPort: Sendable {
     /// Number of subscribed connections for each topic. Topics without subscribers are omitted.
     package func subscriberCounts() async -> [TopicName: UInt64] { await ask { $0.subscriberCounts } ?? [:] }
 
-    /// The number of subscriptions to each occupied topic, across all nodes. Includes only subscriptions with
-    /// ``OccupancyOptions/counted``.
+    /// The number of subscriptions to each topic that has any, across all nodes. Only subscriptions with the option
+    /// ``OccupancyOptions/counted`` are counted.
     func occupiedTopics() async -> [TopicName: Int] { await ask { $0.occupiedTopics } ?? [:] }
 
     /// Describes up to `limit` of the loop's queue groups for `topic`, or for all topics if `topic` is nil.
@@ -130,8 +130,8 @@ package struct FrontPort: Sendable {
     /// Closes a client's connection. Returns its user, or nil if the connection no longer exists.
     func disconnect(_ connection: ConnectionID) async -> String? { await ask { $0.disconnect(connection) } ?? nil }
 
-    /// Closes a user's connections, scanning a limited number of connections from index `first`. Returns how many were
-    /// closed, and the index at which to continue.
+    /// Closes a user's connections. One call checks a limited number of connections, starting at index `first`. Returns
+    /// how many were closed, and the index at which to continue.
     func disconnect(user: String, from first: UInt32) async -> (count: Int, next: UInt32?) {
         await ask { $0.disconnect(user: user, from: first) } ?? (0, nil)
     }
@@ -153,12 +153,12 @@ package struct FrontPort: Sendable {
         } ?? FrontFigures()
     }
 
-    /// Moves all clients of the loop to other nodes within the window, and closes them with 1012.
+    /// Moves all clients of the loop to other nodes within `window`, and closes their connections with code 1012.
     package func drain(within window: Duration, nodes: [String]) async {
         _ = await ask { $0.drain(within: window, nodes: nodes) }
     }
 
-    /// Pauses the loop's queue groups and writes their progress. Returns whether no message is in flight.
+    /// Pauses the loop's queue groups and saves their progress. Returns whether no message is in flight.
     package func pauseGroups() async -> Bool { await ask { $0.pauseGroups() } ?? true }
 
     /// Whether the loop has webhooks to send right now.
@@ -175,7 +175,7 @@ package struct FrontPort: Sendable {
     /// Cancels the loop's timers, closes its connections, and then releases its state.
     package func stop() async {
         let closed = await ask { $0.stop() } ?? []
-        // Ignore errors: a connection that failed is closed too.
+        // Ignore errors: a connection is closed even if its future fails.
         for future in closed { _ = try? await future.get() }
         await withCheckedContinuation { continuation in
             eventLoop.execute { [loop] in

@@ -39,8 +39,8 @@ package struct FrontSettings: Sendable {
     package var requestsPerSecond: Int?
     /// How many HTTP requests are accepted in a burst. nil means one second's worth of requests. Default nil.
     package var requestBurst: Int?
-    /// High watermark of a connection's output in bytes. Above it, live deliveries stop and the client is served from
-    /// the log. Default 256 KiB.
+    /// High watermark of a connection's output in bytes. Above it, live deliveries stop, and the client later catches
+    /// up from the log. Default 256 KiB.
     package var outboundHighMark = 262_144
     /// Low watermark of a connection's output in bytes. Below it, deliveries continue. Default 64 KiB.
     package var outboundLowMark = 65_536
@@ -60,12 +60,13 @@ package struct FrontSettings: Sendable {
     package var pongTimeout: Duration = .seconds(60)
     /// Timeout for the peer's answer to a close frame. Default 5 s.
     package var closeTimeout: Duration = .seconds(5)
-    /// How long an SQL query or a trace over HTTP can continue after the client has closed its side of the connection.
-    /// Default 5 s.
+    /// How long the node continues an HTTP response for an SQL query or a trace after the client has closed its side of
+    /// the connection. Default 5 s.
     package var halfClosedLimit: Duration = .seconds(5)
     /// Timeout for idle HTTP connections. Default 60 s.
     package var idleTimeout: Duration = .seconds(60)
-    /// The time over which a drain moves the clients, unless the operator specifies a different window. Default 5 s.
+    /// When the node is drained, it moves its clients to other nodes gradually over this period. The operator can
+    /// specify a different period. Default 5 s.
     package var drainWindow: Duration = .seconds(5)
     /// The allowed lengths of a drain, in seconds.
     static let drainSeconds = 0...3_600

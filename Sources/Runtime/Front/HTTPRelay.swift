@@ -1,8 +1,8 @@
 import NIOCore
 import WebSocket
 
-/// Relays bytes between a connection and its HTTP handlers (the "HTTP side"). Also watches for WebSocket upgrades and
-/// event streams that follow ordinary requests.
+/// Relays bytes between a connection and its HTTP handlers (the "HTTP side"). It also detects a request for a WebSocket
+/// or an event stream (an "upgrade") that comes after ordinary requests on the same connection.
 ///
 /// Proxies reuse connections, so an upgrade may arrive while earlier requests are still unanswered. The relay finds the
 /// start of each request with ``RequestFraming``. It buffers an upgrade, and everything after it, until the earlier
@@ -10,8 +10,8 @@ import WebSocket
 /// is accepted, a ``ClientConnection`` replaces the relay. Otherwise HTTP continues, provided that the connection can
 /// stay open.
 ///
-/// The relay buffers at most one request head and the bytes of one read, because it reads only when the HTTP side asks
-/// for more. Confined to its loop.
+/// The relay reads from the socket only when the HTTP side asks for more data. It therefore buffers at most one request
+/// head plus the bytes of one socket read. Confined to its loop.
 final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer
@@ -46,8 +46,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         case relaying
         /// An upgrade is waiting for earlier responses to be written. Its head is the first `count` bytes in `held`.
         case upgradeWaiting(UpgradeNegotiator.UpgradeRequest, count: Int)
-        /// An invalid request is waiting for earlier responses to be written. Its error is the last response on the
-        /// connection.
+        /// An invalid request is waiting for earlier responses to be written. The error response to this request will
+        /// be the last response on the connection.
         case refused(RequestProblem)
         /// No further request is answered. Bytes are read and dropped, so that the relay notices when the connection
         /// ends.
@@ -92,8 +92,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 
     func userInboundEventTriggered(context: ChannelHandlerContext, event: Any) {
         guard case ChannelEvent.inputClosed = event else { return context.fireUserInboundEventTriggered(event) }
-        // While NIOSSL shuts down a half-closed connection, it buffers all bytes after `close_notify` and repeats this
-        // event for each read. Without half-closure, it closes the connection instead.
+        // If this event comes a second time, NIOSSL is shutting down a half-closed connection. In that state, NIOSSL
+        // buffers all bytes that arrive after `close_notify`, and repeats this event for each read. Disable
+        // half-closure, so that NIOSSL closes the connection instead.
         if isInputClosed { try? context.channel.syncOptions?.setOption(.allowRemoteHalfClosure, value: false) }
         isInputClosed = true
         // The client has closed its side, so an upgrade is no longer possible. Only answer the earlier requests.
@@ -212,8 +213,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         stream?.receive(bytes)
     }
 
-    /// Completes a read. If nothing was passed to the HTTP side, it will not ask for more, so the relay starts the next
-    /// read itself.
+    /// Completes a read. If the HTTP side got no bytes from this read, it will not ask for more. In that case, the
+    /// relay starts the next read itself.
     private func completeRead() {
         switch stage {
         case .upgradeWaiting, .over: break
@@ -235,7 +236,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     /// Accepts no more requests. The HTTP side sees the end of input after it has answered the earlier requests.
     private func stopAcceptingRequests() {
         guard ignoreRequests() else { return }
-        // The HTTP side must see the bytes of this read before the end of input.
+        // Pass the bytes of the current read to the HTTP side before signalling the end of input.
         completeRead()
         stream?.endInput()
     }
@@ -349,7 +350,7 @@ extension HTTPRelay: HTTPStreamCarrier {
     func streamFlushes() { context?.flush() }
 
     func streamWantsToRead() {
-        // While an upgrade waits, read nothing more: what follows it is not HTTP.
+        // While an upgrade is waiting, stop reading: the bytes after the upgrade request are not HTTP.
         if case .upgradeWaiting = stage { return }
         // Process the held requests first.
         if isPaused { hasPendingRead = true } else { context?.read() }

@@ -4,10 +4,10 @@ import Glibc
 ///
 /// Outside the main thread, glibc grows the heap one page at a time, with an `mprotect(2)` for each page. This took 7 %
 /// of the time of a loop that stores messages. So this function allocates many blocks and frees them again. The memory
-/// returns to the system, but most of the address space stays usable. This has no effect if the system does not
-/// overcommit memory (`vm.overcommit_memory` 2).
+/// returns to the system, but most of the address space stays writable, so later allocations need no `mprotect`. The
+/// function has no effect if the system does not overcommit memory (`vm.overcommit_memory` 2).
 ///
-/// - Parameter bytes: at most 64 MiB, the maximum size of such a heap.
+/// - Parameter bytes: at most 64 MiB, the maximum size of a thread's heap in glibc.
 func reserveHeap(_ bytes: Int = 48 << 20) {
     precondition(bytes <= 64 << 20, "exceeds the maximum size of a heap")
     // Blocks of this size come from the heap. Much larger ones would each get their own `mmap` (mallopt(3),

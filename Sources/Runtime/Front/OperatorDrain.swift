@@ -2,9 +2,9 @@ import Synchronization
 
 /// Whether an operator has drained this node. Shared by all loops.
 ///
-/// A drained node moves its WebSockets and event streams to other nodes, and reports that it is not ready. It still
-/// replicates and answers HTTP requests. The drained state is separate from stopping or leaving the cluster, and does
-/// not survive a restart.
+/// A drained node moves its WebSocket and event stream clients to other nodes, and reports that it is not ready. It
+/// still replicates and answers HTTP requests. Draining neither stops the node nor removes it from the cluster. A
+/// restart ends the drain.
 package final class OperatorDrain: Sendable {
     /// The reason given in `/readyz` and to refused clients.
     package static let reason = "this node is drained"
@@ -18,8 +18,8 @@ package final class OperatorDrain: Sendable {
     /// Whether the node is drained, or is still moving its clients.
     var isActive: Bool { state.withLock { $0 } }
 
-    /// Moves the clients to `nodes` within the window. Calling it again reschedules the remaining clients within the
-    /// new window.
+    /// Moves the clients to `nodes` within `window`. If it is called again, the clients that are still connected are
+    /// moved within the new `window`.
     func start(within window: Duration, nodes: [String]) {
         state.withLock { isActive in
             isActive = true

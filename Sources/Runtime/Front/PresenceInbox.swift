@@ -9,13 +9,14 @@ import Model
 struct PresenceInbox {
     enum Item {
         case event(PresenceEvent)
-        /// A list of members. It must follow the events that it already includes.
+        /// A list of a topic's members. It must be sent after the presence events that it already reflects.
         case list(ReadID, Result<PresenceList, Refusal>)
     }
 
     /// How many notices the loop sends between two pauses.
     private static let portion = 4_096
-    /// With this many items waiting, the loop does not pause. So it reads no requests that would add more.
+    /// If this many items are waiting, the loop processes them without pausing. It then does not read its sockets, so
+    /// no new requests can add more items.
     private static let limit = 100_000
 
     private var items = Deque<Item>()
@@ -28,7 +29,7 @@ struct PresenceInbox {
         sentNotices < Self.portion || items.count >= Self.limit ? items.popFirst() : nil
     }
 
-    /// Counts the notices of an item. Returns true if they start a pause.
+    /// Counts the notices that were sent for an item. Returns true if the loop must now pause.
     mutating func count(notices: Int) -> Bool {
         guard sentNotices < Self.portion else { return false }
         sentNotices += notices

@@ -1,5 +1,5 @@
-/// Estimates how much memory is used by replies that a loop has passed from responders to the control plane, and that
-/// may still be queued there.
+/// Estimates the memory of the replies that one loop has queued in the control plane. These replies come from
+/// responders, which are clients that answer the requests of other clients.
 ///
 /// A responder can send replies faster than the control plane forwards them. Above the limit, the loop stops reading
 /// from each connection that replies, until the control plane has caught up.

@@ -41,7 +41,8 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     func handlerRemoved(context: ChannelHandlerContext) { ended(context) }
 
     private func ended(_ context: ChannelHandlerContext) {
-        // TLS can deliver input after the channel has closed. A session opened for it would never end.
+        // TLS can deliver input after the channel has closed. Ignore that input: a session for a closed channel would
+        // never end.
         isDecided = true
         cancelTimeout()
         if !isReplaced { loop.removeClosed(context.channel) }

@@ -2,8 +2,8 @@ import Broker
 import Dialects
 import NIOCore
 
-/// A connection whose protocol runs directly on TCP or TLS. The dialect gets the bytes as they arrive, and finds the
-/// boundaries of messages itself.
+/// A connection whose protocol runs directly on TCP or TLS. The protocol adapter (`Dialect`) gets the bytes as they
+/// arrive, and finds the boundaries of messages itself.
 final class SocketConnection: DuplexConnection {
     override func handlerAdded(context: ChannelHandlerContext) {
         // The node sends no pings on this transport. The client may send none either, so use TCP keepalive to detect
@@ -22,8 +22,8 @@ final class SocketConnection: DuplexConnection {
         }
         var requests: [(connection: ConnectionID, request: Request)] = []
         perform(steps, &requests)
-        // One read can contain any number of messages. Count the requests instead, because nearly every message causes
-        // exactly one.
+        // One read can contain any number of messages, and only the protocol adapter knows their boundaries. Count the
+        // requests instead, because nearly every message causes exactly one request.
         loop.counters[.messagesReceived] += UInt64(requests.count)
         messageRate.count += UInt64(requests.count)
         submit(&requests)

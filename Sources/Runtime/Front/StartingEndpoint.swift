@@ -5,7 +5,7 @@ import NIOHTTP1
 import NIOPosix
 
 /// Answers health checks while the node is still reading its data directory. It then hands the listening socket to the
-/// front, so that no connection is refused in between.
+/// real server (``Front``), so that no connection is refused in between.
 ///
 /// `/healthz` is answered with 200, because the process is alive. Everything else is answered with 503 and the reason.
 struct StartingEndpoint: Sendable {
@@ -18,7 +18,8 @@ struct StartingEndpoint: Sendable {
     private let group: MultiThreadedEventLoopGroup
     private let channel: any Channel
 
-    /// Starts to listen. Returns nil if the address is unavailable; the front reports that error later.
+    /// Starts to listen. Returns nil if the address is unavailable; the node reports that error later, when the real
+    /// server tries to listen.
     static func open(on hostPort: HostPort) async -> StartingEndpoint? {
         let group = MultiThreadedEventLoopGroup(numberOfThreads: 1)
         let visitors = NIOLoopBoundBox.makeEmptyBox(valueType: Int.self, eventLoop: group.next())
@@ -65,7 +66,8 @@ struct StartingEndpoint: Sendable {
     }
 }
 
-/// Answers one request and closes the connection, so that the client's next request reaches the front.
+/// Answers one request and closes the connection, so that the client's next request can reach the real server once it
+/// has started.
 private final class StartingAnswer: ChannelInboundHandler {
     typealias InboundIn = HTTPServerRequestPart
     typealias OutboundOut = HTTPServerResponsePart

@@ -7,9 +7,9 @@ import NIOCore
 /// An event stream over HTTP: a `GET` response that stays open until one side closes the connection. Confined to its
 /// loop.
 ///
-/// The response has no length and is not chunked. It ends with the connection (RFC 9112 §6.3), which all HTTP versions
-/// and proxies understand. It starts when the first subscription succeeds. If all subscriptions fail, the response is
-/// an error status instead.
+/// The response has no length and is not chunked. It ends when the connection closes (RFC 9112 §6.3). All HTTP versions
+/// and proxies support such responses. The response starts when the first subscription succeeds. If all subscriptions
+/// fail, the response is an error status instead.
 final class StreamConnection: ClientConnection {
     private let stream: any StreamDialect
     /// The head of the response; nil once it is written.
@@ -21,7 +21,7 @@ final class StreamConnection: ClientConnection {
     private let refusalFields: [String]
     /// Number of heartbeats since the congested client last read something.
     private var stalledHeartbeats = 0
-    /// Timer for steps that the dialect has scheduled.
+    /// Timer for steps that the protocol adapter has scheduled.
     private var dueTimer: DueTimer?
 
     /// - Parameter fields: additional header lines, which are also added to error responses.
@@ -49,7 +49,7 @@ final class StreamConnection: ClientConnection {
     }
 
     /// Sets how long sent bytes may stay unacknowledged (`TCP_USER_TIMEOUT`). The client of a stream sends nothing, so
-    /// this is how the node notices that it is gone.
+    /// the node needs this timeout to notice that the client is gone.
     private func setAcknowledgementTimeout(of channel: any Channel) {
         let milliseconds = loop.settings.pongTimeout.milliseconds
         do {

@@ -24,17 +24,18 @@ func nanoseconds(of clock: SystemTime) -> Int64 {
     return Int64(reading.tv_sec) * 1_000_000_000 + Int64(reading.tv_nsec)
 }
 
-/// The process's wall clock: a shared ``Calendar``, which delays jumps of the system clock. A read takes a lock only
-/// while the calendar and the system clock disagree.
+/// The wall clock of the process. It uses a shared ``Calendar``, which follows a jump of the system clock only after a
+/// delay. Reading the time needs a lock only while the calendar differs from the system clock.
 final class SystemCalendar: Sendable {
     static let shared = SystemCalendar()
 
-    /// The calendar's offset from the steady clock in milliseconds, as last updated under the lock.
+    /// The calendar's offset from the monotonic clock in milliseconds, as last updated under the lock.
     private let offset: Atomic<Int64>
     private let deviationInMilliseconds = Atomic<Int64>(0)
     private let calendar: Mutex<Calendar>
 
-    /// How far the system clock may differ from the calendar, in milliseconds, before a read takes the lock.
+    /// If the system clock differs from the calendar by more than this many milliseconds, reading the time needs the
+    /// lock.
     private static let drift: Int64 = 250
 
     private init() {
@@ -43,8 +44,8 @@ final class SystemCalendar: Sendable {
         calendar = Mutex(Calendar(system: system, at: steady))
     }
 
-    /// The size in milliseconds of a system clock jump that the calendar has not adopted yet. Positive if the system
-    /// clock is ahead.
+    /// If the system clock has jumped and the calendar has not followed yet, the size of the jump in milliseconds.
+    /// Positive if the system clock is ahead.
     var deviation: Int64 { deviationInMilliseconds.load(ordering: .relaxed) }
 
     /// The current time of the process.

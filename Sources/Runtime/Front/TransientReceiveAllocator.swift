@@ -2,10 +2,10 @@ import NIOCore
 
 /// Allocates read buffers that are released after each read, so that idle connections need almost no memory.
 ///
-/// NIO keeps each connection's first buffer for good, but allocates a temporary buffer if a read needs a larger size.
-/// This allocator therefore makes the first buffer tiny, and asks for more on every later read. Temporary buffers start
-/// at 1 KiB, which malloc serves from the thread's cache. Their size doubles when a read fills the buffer, up to 64
-/// KiB. It halves when a read uses less than a quarter.
+/// NIO keeps each connection's first buffer permanently, but allocates a temporary buffer if a read needs a larger
+/// size. This allocator therefore makes the first buffer tiny, and asks for more on every later read. Temporary buffers
+/// start at 1 KiB, which malloc serves from the thread's cache. The size doubles when a read fills the buffer, up to
+/// 64 KiB. The size is halved when a read fills less than a quarter of the buffer.
 struct TransientReceiveAllocator: RecvByteBufferAllocator {
     static let kept = 16
     static let least = 1_024

@@ -85,8 +85,8 @@ struct UpgradeNegotiator {
         case .failure(.authenticationRequired) where dialect.authenticatesByMessage:
             return accept(head, dialect, acceptance, nil)
         case .failure(.originForbidden) where dialect.authenticatesByMessage && !loop.authentication.ignoresTokens:
-            // The page's origin is not allowed, but that rules out only cookies and anonymous access. Accept the
-            // connection, so that the client can send a token in its first message.
+            // The page's origin is not allowed. Such a page cannot use cookies or anonymous access, but it can still
+            // use a token. Accept the connection, so that the client can send a token in its first message.
             return accept(head, dialect, acceptance, nil)
         case .failure(let refusal):
             var reason = UpgradeRefusalReason.authentication
@@ -219,14 +219,15 @@ struct UpgradeNegotiator {
 }
 
 extension RequestHead {
-    /// The origin of the page that sent the request. A page of another site can open an event stream as an image. The
-    /// browser then sends no `Origin`, so such a request gets the opaque origin `null`.
+    /// The origin of the page that sent the request. A page of another site can request an event stream through an
+    /// `<img>` element. The browser then sends no `Origin` header, so this property returns the opaque origin `null`
+    /// for such a request.
     fileprivate var pageOrigin: String? {
         if let origin = fields["Origin"] { return origin }
         return fields["Sec-Fetch-Site"] == "cross-site" ? "null" : nil
     }
 
-    /// Whether the client claims to be a console. Consoles stay connected during an operator's drain. The claim is not
-    /// verified, because a drain only moves load and is not access control.
+    /// Whether the client claims to be the admin console. Consoles stay connected during an operator's drain. The claim
+    /// is not verified, because a drain only moves load and is not access control.
     fileprivate var isFromConsole: Bool { queryItem("console") == "true" }
 }

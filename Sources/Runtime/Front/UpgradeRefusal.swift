@@ -64,7 +64,8 @@ package enum UpgradeRefusalReason: String, CaseIterable, Sendable {
     case handshake
     case authentication
     case origin
-    /// The request itself cannot be fulfilled. For example, a topic does not exist or may not be read.
+    /// The request itself cannot be fulfilled. For example, a topic does not exist, or the client has no right to read
+    /// it.
     case request
 
     /// The refusal for the client; nil if the caller has a more specific one.

@@ -12,7 +12,7 @@ final class WebSocketConnection: DuplexConnection {
     private var isUnauthenticated: Bool
     /// Bytes of messages received before authentication.
     private var unauthenticatedBytes = 0
-    /// Input saved for a later turn, because this connection has used up its decompression budget
+    /// Input that is processed later, because this connection has reached its decompression limit
     /// (``inflatedPerTurn``).
     private var postponed: [UInt8] = []
     /// The latest ping received while the connection was congested.

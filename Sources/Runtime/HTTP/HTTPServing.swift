@@ -89,8 +89,8 @@ struct HTTPServing: Sendable {
         return .json(.misdirectedRequest, errorEnvelope(code: "WRONG_NODE", message: message))
     }
 
-    /// Returns a 429 response if the connection is over its rate limit. The body uses the error format of the requested
-    /// endpoint.
+    /// Returns a 429 response if the connection is over its rate limit. The body uses the error format of the endpoint
+    /// that the request is for.
     private func refusalIfOverLimit(_ request: Request, _ context: RoostContext) -> Response? {
         guard let budget = (context.channel as? HTTPStream)?.budget, RequestBudget.counts(request),
             let delay = budget.charge(at: settings.clock().monotonic)

@@ -16,9 +16,9 @@ protocol HTTPStreamCarrier: AnyObject {
 
 /// A virtual channel for the HTTP side of a connection. It can close while the connection continues as a WebSocket.
 ///
-/// Hummingbird's task ends only when its channel closes. If its handlers were in the connection's own pipeline, the
-/// task and its memory would remain for the lifetime of the WebSocket. This channel has no socket: ``HTTPRelay`` in the
-/// connection's pipeline forwards the bytes.
+/// Hummingbird, the HTTP server library, runs one task per channel, and the task ends only when the channel closes. If
+/// Hummingbird used the connection's real channel, the task and its memory would remain for the lifetime of the
+/// WebSocket. This channel has no socket: ``HTTPRelay`` in the connection's pipeline forwards the bytes.
 final class HTTPStream: Channel, ChannelCore {
     let allocator = ByteBufferAllocator()
     let eventLoop: any EventLoop
@@ -32,9 +32,9 @@ final class HTTPStream: Channel, ChannelCore {
     private let closing: EventLoopPromise<Void>
     private let carrier: NIOLoopBoundBox<(any HTTPStreamCarrier)?>
     private let isOpen = Atomic(false)
-    /// The streamed call that is being answered, if any.
+    /// The command whose replies are being streamed in the current response, if any.
     private let call = Mutex<StreamedCall?>(nil)
-    /// How long a streamed call can continue after the client has closed its sending side.
+    /// How long a streamed response can continue after the client has closed its sending side.
     private let halfClosedLimit: Duration
     /// Whether `halfClosedLimit` has elapsed.
     private let isLimitReached = Atomic(false)
@@ -103,8 +103,8 @@ final class HTTPStream: Channel, ChannelCore {
 
     /// Signals that the client has closed its sending side. Responses can still be written.
     ///
-    /// Usually the client has closed the whole connection, but only a write would reveal that. A query may write
-    /// nothing for a long time, so a streamed call is cancelled after `halfClosedLimit`.
+    /// Usually the client has in fact closed the whole connection, but the node notices that only when it writes. A
+    /// query may run for a long time without writing anything. So a streamed call is cancelled after `halfClosedLimit`.
     func endInput() {
         guard isActive else { return }
         pipeline.fireUserInboundEventTriggered(ChannelEvent.inputClosed)

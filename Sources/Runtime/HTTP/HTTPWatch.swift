@@ -18,7 +18,7 @@ final class HTTPWatch: ChannelDuplexHandler, RemovableChannelHandler {
     private var unanswered = 0
     private var isReadingRequest = false
     private var timer: Scheduled<Void>?
-    /// Runs while the channel is not writable, that is, while the client does not read its response.
+    /// This timer runs while the channel is not writable, which means that the client is not reading its response.
     private var unreadResponseTimer: Scheduled<Void>?
 
     init(fronts: [ObjectIdentifier: FrontPort], idleTimeout: TimeAmount) {

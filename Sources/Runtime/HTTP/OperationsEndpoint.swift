@@ -32,7 +32,7 @@ struct OperationsEndpoint: Sendable {
 
     func allMetrics() async -> [Metric] { await frontMetrics() + services.metrics() }
 
-    /// The metrics of the front, summed over its event loops.
+    /// The metrics of the client-facing server (``Front``), summed over its event loops.
     private func frontMetrics() async -> [Metric] {
         var sum = FrontFigures()
         for front in fronts { sum.add(await front.figures()) }

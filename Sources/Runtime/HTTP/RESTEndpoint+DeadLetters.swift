@@ -23,7 +23,8 @@ extension RESTEndpoint {
         }
         let id = request.query("id")
         var page = try await deadLetters(in: letters, id, request, as: principal, context)
-        // Skip dead letters whose content was omitted. They cannot be retried, and must not block the others.
+        // Skip dead letters that were stored without their content. They cannot be published again, and they must not
+        // block the other dead letters.
         page.messages.removeAll { (try? JSONView(parsing: $0.record.message?.payload ?? []))?["omitted"] != nil }
         let action = AuditedAction(
             .retryDeadLetters, on: name, id.map { "the message \($0)" } ?? "\(page.messages.count) messages")

@@ -37,7 +37,8 @@ extension RESTEndpoint {
         return .seconds(seconds)
     }
 
-    /// The response that reports whether the node is drained. `window` is nil if the node is not drained.
+    /// The response that reports whether the node is drained. `window` is the period over which clients are moved; nil
+    /// if the node is not drained.
     private func drainState(window: Duration?) -> Response {
         .success { writer in
             writer.beginObject()

@@ -10,10 +10,10 @@ import Synchronization
 extension RESTEndpoint {
     /// The maximum number of topics in the response.
     private static let rankingLimit = 1_000
-    /// The number of topics that a ranking examines per page. Between pages, the event loops and the log serve other
-    /// clients.
+    /// The number of topics that a request for `top-topics` examines per page. Between pages, the event loops and the
+    /// log serve other clients.
     private static let rankingPage = 1_000
-    /// To compute rates, a ranking reads each topic's statistics twice. This is the pause in between.
+    /// To compute message rates, the node reads each topic's statistics twice. This is the time between the two reads.
     private static let rateInterval = Duration.seconds(2)
 
     func rankTopics(_ request: Request, _ context: RoostContext) async throws -> Response {
@@ -62,7 +62,7 @@ extension RESTEndpoint {
     }
 }
 
-/// Limits how many rankings run at once, because a ranking by rate needs memory for every topic.
+/// Limits how many requests for `top-topics` run at once, because sorting by rate needs memory for every topic.
 final class RankingSlots: Sendable {
     private static let limit = 8
     private let used = Atomic(0)

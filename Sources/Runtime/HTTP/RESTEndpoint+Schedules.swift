@@ -38,8 +38,8 @@ extension RESTEndpoint {
         return .success(.created) { $0.schedule(created, at: settings.clock().wall) }
     }
 
-    /// Replaces a schedule. The replacement gets a new id for two reasons: a removed id can never be reused, and a
-    /// pending run of the old schedule must not count for the new schedule.
+    /// Replaces a schedule. The replacement gets a new id for two reasons: the id of a removed schedule can never be
+    /// reused, and a pending run of the old schedule must not be mistaken for a run of the new schedule.
     func changeSchedule(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         let body = try RequestReading.object(try await read(request, of: principal))
@@ -76,7 +76,7 @@ extension RESTEndpoint {
         }
     }
 
-    /// The refusal if the principal may not perform the schedule's action now; nil if they may.
+    /// Returns a refusal if the principal may not perform the schedule's action now; otherwise nil.
     private func refusal(
         of schedule: Schedule, to principal: Principal, _ context: RoostContext
     ) async -> Refusal? {
@@ -103,7 +103,7 @@ extension RESTEndpoint {
         if isAdmin { return services.schedules() }
         var visible: [Schedule] = []
         for schedule in services.schedules() where schedule.creator.user == principal.user {
-            // A token that is limited to some topics can access only the schedules that it could have created.
+            // If the token is limited to certain topics, show only the schedules whose action the token allows.
             if principal.narrowing != nil, await refusal(of: schedule, to: principal, context) != nil { continue }
             visible.append(schedule)
         }

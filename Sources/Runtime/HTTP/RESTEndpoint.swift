@@ -5,8 +5,8 @@ import JSON
 import Model
 import NIOCore
 
-/// The REST API: translates each request into a command, executes it on the shard of the connection's event loop, and
-/// writes the reply.
+/// The REST API. It translates each request into a command, has the broker execute the command on the connection's
+/// event loop, and writes the reply.
 struct RESTEndpoint: Sendable {
     /// The maximum size of a login request's body in bytes. It is small because the sender is not authenticated yet.
     private static let loginLimit = 4_096
@@ -158,7 +158,8 @@ struct RESTEndpoint: Sendable {
 
     /// Exchanges a valid login token for a newer one.
     private func renewLogin(_ request: Request) async throws -> Response {
-        // Checks the request like any other, so that a page of an allowed origin can use its cookie.
+        // Authenticate the request like any other. This includes the rule that only pages of an allowed origin can use
+        // the cookie.
         _ = try principal(request).get()
         let credentials = credentials(of: request)
         guard let token = credentials.token ?? credentials.cookie else { throw Refusal.authenticationRequired }
@@ -166,8 +167,8 @@ struct RESTEndpoint: Sendable {
         return success(newer, until: expiry)
     }
 
-    /// Handles Daptin's publish action, whose body is `{"attributes": {"topicName", "message"}}`. The response is a
-    /// notification that Daptin's pages display.
+    /// Handles the publish action of the Daptin API. The request body is `{"attributes": {"topicName", "message"}}`.
+    /// The response is a notification that Daptin's pages display.
     private func publishAction(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         let body = try RequestReading.object(try await read(request, of: principal))
@@ -302,7 +303,7 @@ struct RESTEndpoint: Sendable {
         let name = services.identity.name
         do {
             let operatorName = try await operatorName(request, context)
-            // Recorded first, because this node writes no records after it has left.
+            // Write the audit entry first, because this node cannot write any records after it has left.
             record(AuditedAction(.leaveCluster, on: name, "began to hand over"), request, context)
             let left = try await services.leave(user: operatorName).get()
             return .success { $0.removal(left) }
@@ -400,8 +401,8 @@ struct RESTEndpoint: Sendable {
             host: request.head.authority)
     }
 
-    /// Reads a request's body. The unused principal forces callers to authenticate first, so unauthenticated clients
-    /// cannot make the node buffer large bodies.
+    /// Reads a request's body. The `Principal` parameter is not used. It only forces callers to authenticate first, so
+    /// that unauthenticated clients cannot make the node buffer large bodies.
     func read(_ request: Request, of _: Principal) async throws -> [UInt8] {
         try await read(request, upTo: settings.messageLimit + FrontSettings.envelopeLimit)
     }

@@ -3,8 +3,9 @@ import HummingbirdCore
 import Model
 import Synchronization
 
-/// The rate limit for the HTTP requests of one connection. A WebSocket has the same limit and delays excess requests.
-/// HTTP refuses them instead, because the client is waiting for a response and can retry.
+/// The rate limit for the HTTP requests of one connection. WebSocket connections have the same limit, but there the
+/// node delays requests that exceed it. Over HTTP, the node refuses them instead, because the client is waiting for a
+/// response and can retry.
 final class RequestBudget: Sendable {
     private let bucket: Mutex<TokenBucket>
 
@@ -20,8 +21,8 @@ final class RequestBudget: Sendable {
         bucket.withLock { bucket in bucket.tryAcquire(at: now) ? nil : bucket.nextToken - now }
     }
 
-    /// Whether a request counts against the limit. Public paths are exempt. So are backup downloads, because the
-    /// request that started the backup was already counted.
+    /// Whether a request counts against the limit. Requests for public paths do not count. Backup downloads do not
+    /// count either, because the request that started the backup was already counted.
     static func counts(_ request: Request) -> Bool {
         let path = request.uri.path
         return !HTTPPaths.isOpen(path) && !(request.method == .get && path.hasPrefix("/api/v1/backups/"))

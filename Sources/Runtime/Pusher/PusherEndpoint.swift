@@ -10,8 +10,9 @@ struct PusherEndpoint: Sendable {
     private let rest: RESTEndpoint
     private let apps: PusherApps
 
-    /// Users are listed only for presence channels with at most this many connections. This is twice the limit on
-    /// subscribers to such a channel, because clients that join on several nodes at once can overshoot that limit.
+    /// The API lists the users of a presence channel only if the channel has at most this many connections. This is
+    /// twice the channel's limit on subscribers, because clients can exceed that limit if they join on several nodes at
+    /// once.
     private static let listedConnections = 2 * ShardSettings().listedMembersOfUsers
 
     init(rest: RESTEndpoint) {
@@ -89,7 +90,7 @@ struct PusherEndpoint: Sendable {
             }
             return PusherResponses.users(list)
         case .terminate(let user):
-            // The user's name contains the app's id, so the instruction cannot reach another app.
+            // The user's name contains the app's id, so the instruction cannot affect the users of another app.
             let instruction = UserInstruction(user: app.principal(of: user).user, dialect: "Pusher", payload: [])
             let principal = Principal(user: app.principal(for: []).user, roles: [AccessPolicy.admin])
             try await run([.instruct(instruction)], as: principal, context)
@@ -106,8 +107,8 @@ struct PusherEndpoint: Sendable {
     private func channels(
         of app: PusherApp, prefix: String, _ attributes: Set<PusherAttribute>, _ context: RoostContext
     ) async throws -> [PusherChannelState] {
-        // Use a presence query as a barrier: its answer follows all earlier presence events. The loop's counts then
-        // include every subscription that this node has confirmed.
+        // Use a presence query as a barrier: the answer arrives only after all earlier presence events. The loop's
+        // counts then include every subscription that this node has confirmed.
         _ = try await presence(of: .audit, limit: 0)
         var states: [PusherChannelState] = []
         for (topic, subscriptions) in await rest.front(of: context).occupiedTopics() {

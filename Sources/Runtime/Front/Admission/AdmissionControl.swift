@@ -4,7 +4,7 @@ import NIOCore
 import Synchronization
 import WebSocket
 
-/// Limits who may connect: connections per node, connections per address, and upgrades per second.
+/// Limits who may connect: connections per node, connections per address, and WebSocket upgrades per second.
 ///
 /// Shared by all loops. It is consulted once for each connection and once for each upgrade.
 final class AdmissionControl: Sendable {
@@ -21,8 +21,10 @@ final class AdmissionControl: Sendable {
             settings.upgradesPerSecond.map { UpgradeRateLimiter(burst: settings.upgradeBurst, perSecond: $0, at: now) })
     }
 
-    /// Counts a new connection and returns its permit. End the permit when the connection closes. Returns nil if a
-    /// limit is exceeded by more than `connectionMargin`. The caller must then close the connection at once.
+    /// Counts a new connection and returns its permit. Call `end()` on the permit when the connection closes.
+    ///
+    /// Returns nil if a limit is exceeded by more than `connectionMargin`. The caller must then close the connection at
+    /// once.
     func accept(_ remote: SocketAddress?) -> ConnectionPermit? {
         let address = NetworkAddress(remote).flatMap { isCounted($0) ? $0.subscriber : nil }
         let count = counter.enter()
@@ -34,8 +36,9 @@ final class AdmissionControl: Sendable {
         return nil
     }
 
-    /// Decides whether an upgrade is allowed. A connection from a trusted proxy counts against the limit of the
-    /// client's forwarded address until it closes.
+    /// Decides whether an upgrade is allowed. If the connection comes from a trusted proxy, the per-address limit
+    /// applies to the client address that the proxy reports. The connection is counted for that address until it
+    /// closes.
     ///
     /// - Returns: the reason for a refusal and how long the client should wait before it retries; nil if the upgrade is
     ///   allowed.

@@ -10,7 +10,7 @@ final class HeadTimeouts {
 
     private let port: FrontPort
     private let timeout: TimeAmount
-    /// Bounded by the connection limit.
+    /// The connections that have not sent a request head yet. Their number is bounded by the connection limit.
     private var waiting: [Ticket: (channel: any Channel, deadline: NIODeadline)] = [:]
     /// The ticket that expires first; equal to `next` if no connection is waiting.
     private var oldest: Ticket = 0

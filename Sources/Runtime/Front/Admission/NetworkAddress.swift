@@ -98,8 +98,9 @@ package struct AddressBlock: Hashable, Sendable {
 
 /// The client's address from `X-Forwarded-For`; nil if there is none or it is invalid.
 ///
-/// Each proxy appends the address from which it was reached, so only the entries that our own proxies appended can be
-/// trusted. The list is therefore read from its end, and the first address that is not one of our proxies is returned.
+/// Each proxy appends the address of its own client to the list. Only the entries that trusted proxies appended are
+/// reliable. This function therefore reads the list from its end, and returns the first address that is not a trusted
+/// proxy.
 func forwardedAddress(_ lines: [String], through proxies: [AddressBlock]) -> NetworkAddress? {
     for item in lines.flatMap({ $0.split(separator: ",") }).reversed() {
         guard let address = forwardedItem(item.drop { $0 == " " }) else { return nil }
@@ -109,8 +110,8 @@ func forwardedAddress(_ lines: [String], through proxies: [AddressBlock]) -> Net
 }
 
 extension FrontSettings {
-    /// The client's address for address limits: the remote address or, if that is a trusted proxy, the address that the
-    /// proxy reported.
+    /// The client's address for the per-address limits. Normally this is the remote address. If the remote address is a
+    /// trusted proxy, it is the address that the proxy reported.
     func clientAddress(_ remote: SocketAddress?, forwardedFor lines: [String]) -> NetworkAddress? {
         guard let peer = NetworkAddress(remote) else { return nil }
         guard trustedProxies.contains(where: { $0.contains(peer) }) else { return peer.subscriber }

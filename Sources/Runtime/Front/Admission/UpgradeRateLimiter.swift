@@ -10,7 +10,7 @@ package struct UpgradeRateLimiter: Sendable {
 
     private var bucket: TokenBucket
     private let interval: Duration
-    /// The furthest retry time that any refused client has been given.
+    /// The latest of the retry times that refused clients were given.
     private var promised: MonotonicTime
 
     package init(burst: Int, perSecond: Int, at now: MonotonicTime) {

@@ -4,10 +4,11 @@ import NIOCore
 
 /// Output that waits until a congested client has read what is already queued.
 ///
-/// The shard stops delivering to a congested client, but by then it may have emitted a whole slice of messages. Some
-/// protocols encode a message once per subscription, which could take gigabytes. In the backlog, messages stay
-/// unencoded and share their payloads. The backlog is bounded by that slice, and by the limits on unread replies and
-/// presence events.
+/// The broker stops delivering to a congested client, but it may already have produced a whole batch of deliveries
+/// (``DeliveryTurn/slice``). Encoding them all at once could take gigabytes, because some protocols encode a message
+/// once per subscription. The backlog therefore keeps the messages unencoded, so that they share their payloads.
+///
+/// The backlog holds at most that one batch, plus replies and presence events, which have their own limits.
 final class Backlog {
     /// A backlog starts when more bytes than this are queued for a client: 2 MiB.
     static let threshold = 2 << 20
@@ -38,8 +39,8 @@ final class Backlog {
         entries[entries.count - 1] = .reply(bytes, frames: frames)
     }
 
-    /// Makes later replies depend on the waiting messages: if those are discarded, the replies are too. Call it before
-    /// a reply whose cursor can be past these messages.
+    /// From now on, new replies are dropped too if the backlog is discarded. Call it before writing a reply that
+    /// contains a cursor. Otherwise the client could get a cursor that is past messages that it never received.
     func stopKeepingReplies() { keepsReplies = false }
 }
 
@@ -58,8 +59,9 @@ extension ClientConnection {
         let mayResubscribe = session == connection && dialect.tracksSubscriptions
         switch notice {
         case .gap where mayResubscribe, .subscriptionEnded where mayResubscribe:
-            // The dialect must learn of this now. Later, it would apply the notice to the client's next subscription.
-            // The frames that it writes still wait behind the backlog.
+            // Pass the notice to the protocol adapter now. If it were delayed, the client might subscribe again first,
+            // and the adapter would apply the notice to the new subscription. The frames that the adapter writes still
+            // go to the end of the backlog.
             return true
         case .event, .gap, .cursor, .subscriptionEnded:
             guard backlog != nil || queuedBytes > Backlog.threshold else { return true }
@@ -87,11 +89,13 @@ extension ClientConnection {
     /// frames. The client resumes from its cursor.
     func discardBacklog() {
         guard let backlog, let connection else { return }
-        // Drop the frames of the shared batch too: they would move the cursor past the dropped messages.
+        // Drop this connection's frames in the shared batch too. They would move the client's cursor past the dropped
+        // messages.
         backlog.isWriting = false
         loop.excludeFromBatch(connection)
         let entries = backlog.entries
-        // The empty backlog keeps the connection congested, so that no later message is delivered.
+        // Keep the backlog, although it is empty. While it exists, the connection counts as congested and gets no
+        // further messages.
         (backlog.entries, backlog.isWriting) = ([], true)
         for case .reply(let bytes, let frames) in entries { enqueue(bytes, frames: frames) }
     }

@@ -23,7 +23,8 @@ extension ClientConnection {
         // size.
         if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
         if outbound.isFull { sendQueue() }
-        // Flush even if nothing is left to send, because the flush resets the compression budget.
+        // Request a flush even if nothing is left to send. The flush resets the limit on how many bytes the loop may
+        // compress.
         needsFlush()
     }
 
@@ -55,7 +56,7 @@ extension ClientConnection {
         loop.needsFlush(self)
     }
 
-    /// Sends what was written in this tick.
+    /// Sends the output that was written in this iteration of the event loop.
     func flush() {
         outbound.isFlushPending = false
         sendQueue()

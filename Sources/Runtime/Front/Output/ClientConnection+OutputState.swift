@@ -13,8 +13,8 @@ extension ClientConnection {
             if ioctl(descriptor, UInt(TIOCOUTQ), &unacknowledged) != 0 { unacknowledged = 0 }
             var length = socklen_t(MemoryLayout<tcp_info>.size)
             if getsockopt(descriptor, CInt(IPPROTO_TCP), TCP_INFO, &information, &length) == 0 {
-                // The client's kernel acknowledges data even if the client hangs. Only data sent by the client shows
-                // that it is active.
+                // The client's kernel acknowledges data even if the client program hangs. Only data that the client
+                // sends proves that it is active.
                 let silence = answersPings ? information.tcpi_last_data_recv : information.tcpi_last_ack_recv
                 heardAt = now + .milliseconds(-Int64(silence))
             }

@@ -4,12 +4,14 @@ import Synchronization
 
 /// A cache of recent frames, shared by all loops, so that each message is encoded only once per node.
 ///
-/// Frames are keyed by the message's local sequence number and wire form. The cache has a fixed number of cells, and
-/// newer messages replace older ones. If a frame was already evicted, the loop encodes the message again.
+/// The key of a frame is the message's local sequence number plus the encoding (``WireForm``). The cache has a fixed
+/// number of cells, and newer messages replace older ones. If a frame was already evicted, the loop encodes the message
+/// again.
 package final class FrameExchange: Sendable {
     /// Number of cells.
     static let cellCount = 128
-    /// Maximum size of a cached frame in bytes, which limits the cache to 8 MiB. Each loop encodes larger ones itself.
+    /// Maximum size of a cached frame in bytes. With this limit, the whole cache takes at most 8 MiB. Each loop encodes
+    /// larger frames itself.
     static let frameLimit = 65_536
 
     private let cells: [Cell]

@@ -5,10 +5,12 @@ import NIOCore
 /// Sends a loop's encoded output to the sockets. The loop collects frames until its next flush; this period is called a
 /// tick. The flush sends them with one system call per connection.
 ///
-/// Until the flush, the frames for each list in the ``Hub`` wait in one of the ``SharedBatches``.
+/// The ``Hub`` has a list of subscribers for each topic. Until the flush, the frames for those subscribers wait in one
+/// batch that they share (``SharedBatches``).
 extension FrontLoop {
-    /// Adds a message to a list's shared batch, once for each batched wire form in use. Connections that are excluded
-    /// from the batch get the frame through their own queues.
+    /// Adds a message to the batch that the subscribers on a list share. The batch gets one frame for each ``WireForm``
+    /// that is in use and can be batched. If a connection is excluded from the batch, the frame goes to that
+    /// connection's own queue.
     func writeFrames(_ item: Sequenced, to members: Hub.List, of list: ListID) {
         let batch = batches[list] ?? openBatch(for: members, of: list)
         for form in members.formsInUse {
@@ -69,7 +71,7 @@ extension FrontLoop {
 
     // MARK: Sending
 
-    /// Registers a connection whose queue must be sent at the end of the tick.
+    /// Registers a connection whose queue must be sent at the end of this iteration of the event loop.
     func needsFlush(_ connection: ClientConnection) {
         unflushed.append(connection)
         scheduleFlush()
@@ -81,7 +83,7 @@ extension FrontLoop {
         eventLoop.assumeIsolated().execute { self.flush() }
     }
 
-    /// Sends everything that was written in this tick.
+    /// Sends everything that was written in this iteration of the event loop.
     private func flush() {
         isFlushScheduled = false
         compressor.endTick()
@@ -96,8 +98,8 @@ extension FrontLoop {
         }
     }
 
-    /// Sends a list's batch to the connections that are waiting for it. If a connection's queue is empty, the batch
-    /// goes directly to its socket.
+    /// Sends the shared batch of a subscriber list to the connections that are waiting for it. If a connection has no
+    /// other queued output, the batch goes directly to its socket.
     private func sendBatch(of list: ListID) {
         guard let batch = batches.close(list), let members = hub.members(of: list) else { return }
         var rest: [(ConnectionID, DirectSendOutcome?)] = []
@@ -119,8 +121,8 @@ extension FrontLoop {
     /// The inner loop of fan-out: sends the bytes to each waiting connection with this wire form. With io_uring, one
     /// system call serves many connections.
     ///
-    /// - Returns: the connections that did not accept all bytes. The outcome is nil if the connection does not allow
-    ///   direct sends now.
+    /// - Returns: the connections that did not accept all bytes. Each has the outcome of its send, or nil if it does
+    ///   not allow direct sends at present.
     private func sendToAll(
         _ members: Hub.List, of list: ListID, in form: WireForm.Index, _ bytes: UnsafeRawBufferPointer, frames: Int
     ) -> [(ConnectionID, DirectSendOutcome?)] {

@@ -1,10 +1,11 @@
 import Broker
 
-/// Keeps a list for each topic of the connections on this loop that receive its live messages.
+/// Keeps one subscriber list for each topic. The list contains the connections on this event loop that receive the
+/// topic's live messages.
 ///
-/// Each message is sent to all receivers on a list, so a list is a contiguous array of connections, with a parallel
-/// array of their wire forms. Confined to its loop. ``members(of:)`` returns a snapshot, so a list may change while a
-/// caller iterates over it.
+/// Every message requires a pass over the whole list. To make that fast, a list is a contiguous array of connections,
+/// with a parallel array of their encodings (``WireForm``). Confined to its loop. ``members(of:)`` returns a snapshot,
+/// so a list may change while a caller iterates over it.
 package struct Hub {
     private var lists: [List?] = []
 

@@ -2,28 +2,30 @@ import NIOCore
 
 /// The output queue of one connection.
 ///
-/// Frames are written directly to the socket at the end of the tick, several with one system call. Bytes that the
-/// socket does not accept go through the NIO channel. Until the channel has written them, all later frames go through
-/// the channel too, to keep their order. With TLS, everything goes through the channel.
+/// Frames are written directly to the socket at the end of each iteration of the event loop. One system call sends
+/// several frames. Bytes that the socket does not accept go through the NIO channel. Until the channel has written
+/// them, all later frames go through the channel too, to keep their order. With TLS, everything goes through the
+/// channel.
 struct Outbound {
-    /// If the queue has more bytes than this, it is sent before the tick ends.
+    /// If the queue has more bytes than this, it is sent at once, without waiting for the next flush.
     static let queueLimit = 65_536
-    /// If the queue has more buffers than this, it is sent before the tick ends. Even small buffers need memory.
+    /// If the queue has more buffers than this, it is sent at once, without waiting for the next flush. The number is
+    /// limited because even small buffers need memory.
     static let pieceLimit = 256
 
-    /// Frames with fewer bytes are combined when they go through the channel.
+    /// Frames smaller than this many bytes are combined into one write when they go through the NIO channel.
     static let shortWrite = 4_096
 
     /// The socket for direct writes; nil for TLS.
     let descriptor: CInt?
-    /// Frames written in this tick.
+    /// The frames written since the last flush.
     var queue: [ByteBuffer] = []
     var queuedBytes = 0
     /// Number of channel writes in progress. Not counted for connections that cannot write directly to their socket.
     var unfinishedWrites = 0
     var isFlushPending = false
 
-    /// Whether the queue must be sent before the tick ends.
+    /// Whether the queue must be sent now, without waiting for the next flush.
     var isFull: Bool { queuedBytes > Self.queueLimit || queue.count > Self.pieceLimit }
 
     /// Whether frames go directly to the socket at present.

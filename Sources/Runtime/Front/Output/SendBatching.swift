@@ -42,7 +42,8 @@ extension SendRing {
             close(near)
             close(far)
         }
-        // Compare the fastest round of each method, because other activity on the machine affected it least.
+        // Compare the fastest round of each method. That round was the least disturbed by other activity on the
+        // machine.
         var (separate, together) = (Duration.seconds(1), Duration.seconds(1))
         withUnsafeBytes(of: UInt8(0)) { byte in
             for _ in 0..<measuredRounds {

@@ -3,9 +3,9 @@ import Glibc
 
 /// Sends the same bytes to many sockets with one system call, through io_uring(7).
 ///
-/// The sends do not block, so the kernel performs them in order before the call returns. This needs less CPU than a
-/// `send(2)` for each socket if system calls are expensive (see ``isFaster``). A single socket gets a normal `send(2)`.
-/// Confined to the thread that created it.
+/// The sends do not block, so the kernel performs them in order before the call returns. If system calls are expensive,
+/// this needs less CPU than a `send(2)` for each socket (see ``isFaster``). If there is only one socket, a normal
+/// `send(2)` is used. Confined to the thread that created it.
 package final class SendRing {
     /// Maximum number of sockets in one call.
     package static let capacity = 256
@@ -91,8 +91,8 @@ package final class SendRing {
             guard result >= 0 || result == -EINTR else { break }
         }
         guard left > 0 else { return }
-        // The kernel did not accept the remaining entries, for example for lack of memory. Reset the ring, or a later
-        // call would send them.
+        // The kernel did not accept the remaining entries, for example for lack of memory. Reset the ring. Otherwise a
+        // later call would send those entries.
         io_uring_queue_exit(ring)
         isClosed = !Self.open(ring)
     }

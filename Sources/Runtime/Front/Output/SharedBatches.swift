@@ -3,14 +3,16 @@ import NIOCore
 
 /// The batches that one loop has not sent yet, at most one for each list of the ``Hub``.
 ///
-/// The connections on a list share a batch instead of queueing its frames separately. At the end of the tick, each
-/// connection gets the batch with one `send`. A connection waits for at most one batch, which is sent after everything
-/// in the connection's queue. Before any other write to the connection, it is *excluded* from the batch, and the
-/// batch's frames are copied to its queue. This keeps its output in order.
+/// All connections on a subscriber list get the same frames. So they share one batch instead of queueing the frames
+/// separately. At the next flush, each connection gets the batch with one `send`.
+///
+/// A connection waits for at most one batch, which is sent after everything in the connection's own queue. If anything
+/// else is written to the connection, that output must come after the batch. So the connection is first *excluded* from
+/// the batch, and the batch's frames are copied to the connection's queue.
 struct SharedBatches {
     /// The open batches, by list index.
     private var batches: [SharedBatch?] = []
-    /// The lists whose batches were opened in this tick, in order.
+    /// The subscriber lists that got a new batch since the last flush, in order.
     private var opened: [ListID] = []
     /// For each connection index, the list whose batch the connection is waiting for.
     private var awaited: [ListID?] = []
@@ -49,7 +51,7 @@ struct SharedBatches {
 
 /// The frames written to one list since the last flush. Frames with the same wire form are concatenated.
 final class SharedBatch {
-    /// If a batch has more bytes than this, it is sent before the tick ends.
+    /// If a batch has more bytes than this, it is sent at once, without waiting for the next flush.
     static let byteLimit = 131_072
 
     private(set) var frameCount = 0

@@ -19,8 +19,9 @@ package enum WireForm: Equatable, Sendable {
     /// A part of an HTTP response. All subscribers with the same form get the same text, followed by a per-subscriber
     /// ending (``StreamDialect/ending(of:)``).
     case stream(EventEncoding)
-    /// A WebSocket frame that names the subscription (``BranchForm``). Branches share the encoded body, and each adds
-    /// its own head and tail. If head, tail and compression also match, they share the whole frame.
+    /// A WebSocket frame that says which subscription it belongs to (``BranchForm``). All subscriptions share the
+    /// encoded message, and each adds its own prefix and suffix. Subscriptions with the same prefix, suffix and
+    /// compression share the whole frame.
     case branch
 
     /// The position of a form in ``FrontLoop/forms``.
