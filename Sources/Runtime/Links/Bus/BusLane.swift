@@ -7,7 +7,7 @@ final class BusLane {
     let node: NodeID
     /// The peer's address.
     private(set) var hostPort: HostPort
-    /// When the next hello is due. No hello is due while there is a session.
+    /// When the next handshake message (hello) is due. No hello is due while there is a session with the peer.
     private(set) var helloTime: MonotonicTime
     /// Whether the socket cannot accept more data at present.
     private(set) var isBlocked = false
@@ -16,8 +16,8 @@ final class BusLane {
     private var descriptor: Int32 = -1
     private var sealer: FrameSealer?
     private var queue = FrameQueue()
-    /// An encrypted frame that the socket did not accept yet. It is sent first, because its counter cannot be used
-    /// again.
+    /// An encrypted frame that the socket did not accept yet. It must be sent before all other frames: its counter is
+    /// already assigned, and the receiver needs the counters in order.
     private var sealed: (chunk: UnsafeMutableRawBufferPointer, plaintext: Int)?
     private var hello: LinkHello?
     private var helloPause: Duration
@@ -37,7 +37,7 @@ final class BusLane {
     /// Whether any frames are queued, encrypted or not.
     var hasFrames: Bool { sealed != nil || !queue.isEmpty }
 
-    /// The descriptor to poll while the lane is blocked.
+    /// The descriptor to poll while the socket cannot accept more data.
     var pollDescriptor: Int32 { descriptor }
 
     /// The descriptor to poll at shutdown, to wait until nanomsg has passed all data to the kernel. Nil if there is no
@@ -89,7 +89,7 @@ final class BusLane {
         self.hello = hello
     }
 
-    /// Whether the rate limit allows answering another hello.
+    /// Whether the rate limit allows an answer to one more handshake message (hello) from the peer.
     func canAnswer(at now: MonotonicTime) -> Bool { answers.tryAcquire(at: now) }
 
     /// Schedules the next hello, with exponential backoff.
@@ -157,7 +157,7 @@ final class BusLane {
             isBlocked = true
             return false
         case .failed:
-            // The lane stays blocked until it reconnects.
+            // Nothing more is sent to this peer until the socket reconnects.
             isBlocked = true
             descriptor = -1
             return false

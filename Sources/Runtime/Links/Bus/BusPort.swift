@@ -10,7 +10,8 @@ final class BusConnection {
     fileprivate(set) var heard: MonotonicTime
     /// The peer, once it has authenticated; nil before.
     fileprivate(set) var node: NodeID?
-    /// Whether a data frame has arrived. This proves that the peer is live, whereas a hello could be a replay.
+    /// Whether a data frame has arrived. A data frame proves that the real peer is on this connection. A handshake
+    /// message (hello) does not, because an attacker could replay it.
     fileprivate var isInSession = false
     fileprivate var isOpen = true
     fileprivate var stream: FrameStream
@@ -28,11 +29,11 @@ final class BusConnection {
 /// Anyone who reaches the port can connect. A connection must authenticate within ``BusSettings/authenticationTimeout``
 /// by sending a frame encrypted with the cluster key. At most ``BusSettings/unauthenticatedLimit`` connections may be
 /// unauthenticated. At that limit, each new connection evicts another: the port finds the address with the most
-/// unauthenticated connections, and closes the oldest of them. So a flood from a few addresses never closes connections
-/// from other addresses.
+/// unauthenticated connections, and closes the oldest of them. An attacker who floods the port from a few addresses
+/// therefore cannot evict connections from other addresses.
 final class BusPort {
-    /// How long the port stops accepting connections when the process runs out of file descriptors. It pauses only if
-    /// it has no unauthenticated connection to close instead.
+    /// How long the port stops accepting connections when the process runs out of file descriptors. If there is an
+    /// unauthenticated connection, the port closes that connection instead of pausing.
     private static let pause = Duration.milliseconds(100)
     /// The port accepts at most this many connections in a row, then goes back to reading frames.
     private static let turn = 64
@@ -89,9 +90,9 @@ final class BusPort {
 
     /// Records that a peer has authenticated on a connection.
     ///
-    /// The peer's earlier connections may be dead, so only a few are kept. Connections that have sent only hellos are
-    /// closed first, because hellos can be replayed. After those, the connection that has been silent longest is
-    /// closed.
+    /// The peer's earlier connections may be dead, so only a few are kept. Connections that have sent only handshake
+    /// messages (hellos) are closed first, because hellos can be replayed. After those, the connection that has been
+    /// silent longest is closed.
     func markAuthenticated(_ connection: BusConnection, _ node: NodeID, inSession isInSession: Bool) {
         connection.heard = LinkClock.now()
         if isInSession { connection.isInSession = true }
@@ -165,8 +166,8 @@ final class BusPort {
         }
     }
 
-    /// The connection to evict next: the oldest unauthenticated connection from the address that has the most such
-    /// connections.
+    /// The connection to evict next. This finds the address with the most unauthenticated connections, and returns the
+    /// oldest of those connections.
     private var nextToEvict: BusConnection? {
         let strangers = connections.filter { $0.node == nil }
         let counts = Dictionary(grouping: strangers, by: \.source).mapValues(\.count)

@@ -32,8 +32,9 @@ final class BusReceiver {
         port.close()
     }
 
-    /// Decides whether to buffer a long frame that is incomplete. Only hellos and frames from an open session are
-    /// buffered, so that unauthenticated senders cannot use up memory. Skipped frames are counted.
+    /// Decides whether to buffer a long frame that is incomplete. A frame is buffered only if it is a handshake message
+    /// (hello) or belongs to an open session. Unauthenticated senders therefore cannot use up memory. Skipped frames
+    /// are counted.
     private func wants(_ beginning: UnsafeRawBufferPointer, _ length: Int) -> Bool {
         switch SealedHeader.read(beginning) {
         case .failure(let reason): counters.drop(reason)

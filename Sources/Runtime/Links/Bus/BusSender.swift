@@ -2,9 +2,10 @@ import Glibc
 import Model
 import Synchronization
 
-/// The sending side of a bus. It executes commands, and encrypts and sends frames for all lanes.
+/// The sending side of a bus. It executes commands, and encrypts and sends frames for the connections to all peers (the
+/// lanes).
 final class BusSender {
-    /// Maximum number of frames that one lane sends before the next lane gets its turn.
+    /// Maximum number of frames that are sent to one peer before the sender continues with the next peer.
     private static let turn = 64
     /// Minimum interval between the extra hellos that ``BusState/Command/sendHellos`` causes.
     private static let extraHelloInterval = Duration.milliseconds(200)
@@ -12,8 +13,9 @@ final class BusSender {
     private let bus: BusCore
     private let hellos: HelloSealer
     private var lanes: [NodeID: BusLane] = [:]
-    /// The first frame counter for the next session, higher than any that an ended session used. A counter must never
-    /// repeat under the same key, and a session that reopens after a disconnect may get the same key.
+    /// The first frame counter for the next session. It is higher than all counters of ended sessions. A counter must
+    /// never be used twice with the same key, and a session that reopens after a disconnect may get the same key as
+    /// before.
     private var freshCounter: UInt64 = 1
     private var counters = LinkCounters()
     private var events: [BusEvent] = []
@@ -28,12 +30,13 @@ final class BusSender {
 
     /// What the send thread waits for, besides new commands.
     struct Pause {
-        /// The descriptors of the blocked lanes.
+        /// The descriptors of the sockets that cannot accept more data at present.
         let descriptors: [Int32]
         let end: MonotonicTime
     }
 
-    /// Executes the queued commands, and gives each lane a turn. Returns nil once the bus is closed.
+    /// Executes the queued commands, and sends a limited number of frames to each peer. Returns nil once the bus is
+    /// closed.
     ///
     /// - Parameter ready: the descriptors that became readable during the last pause.
     func advance(unblocking ready: [Int32]) -> Pause? {
@@ -48,8 +51,8 @@ final class BusSender {
         return nil
     }
 
-    /// Sends the queued frames, unless other commands are queued too. Those may block, or close a descriptor that the
-    /// send thread is polling.
+    /// Sends the queued frames, but only if the queue contains nothing except frames. Other commands must run on the
+    /// send thread, because they may block, or may close a descriptor that the send thread is polling.
     ///
     /// - Returns: false if work is left for the send thread.
     func sendQueuedFrames() -> Bool {
@@ -168,7 +171,7 @@ final class BusSender {
     }
 
     /// Waits until nanomsg has passed all data to the kernel, because closing a socket drops unwritten data. A socket
-    /// is drained once it is ready to send again.
+    /// has passed on all its data once it is ready to send again.
     private func drainSockets() {
         while let closingTime {
             let now = LinkClock.now()

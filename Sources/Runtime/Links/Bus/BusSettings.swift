@@ -15,20 +15,21 @@ package struct BusSettings: Sendable {
     package var peerLimit = 1024
     /// Maximum number of incoming connections that have not authenticated. Default 256.
     package var unauthenticatedLimit = 256
-    /// How long a new connection may take to authenticate. Peers send a hello at least every second. Default 5 s.
+    /// How long a new connection may take to authenticate. Peers send a handshake message (hello) at least once per
+    /// second. Default 5 s.
     package var authenticationTimeout = Duration.seconds(5)
     /// How long an incoming connection may be silent before it is closed. The peer then reconnects. Default 60 s.
     package var idleTimeout = Duration.seconds(60)
     /// How many older connections of a peer are kept besides its latest one. Default 2.
     package var connectionsPerPeer = 2
-    /// How long to wait before repeating the first hello to a peer without a session. The wait doubles with each hello.
-    /// Default 200 ms.
+    /// How long to wait before the first handshake message (hello) to a peer is repeated. The wait doubles with each
+    /// further hello, until a session opens. Default 200 ms.
     package var helloInterval = Duration.milliseconds(200)
     /// Longest interval between hellos. Default 1 s.
     package var helloIntervalLimit = Duration.seconds(1)
-    /// How many hellos of one peer are answered in a burst. Default 8.
+    /// How many handshake messages (hellos) from one peer are answered in a burst. Default 8.
     package var answerBurst = 8
-    /// How many hellos of one peer are answered per second. Default 10.
+    /// How many handshake messages (hellos) from one peer are answered per second. Default 10.
     package var answerRate = 10
     /// Maximum number of frames passed to the receiver in one call. Default 256.
     package var batchFrames = 256

@@ -4,11 +4,11 @@ import Model
 struct BusState {
     /// A command for ``BusSender``.
     enum Command {
-        /// Open a lane, or reconnect it if the address has changed.
+        /// Open a connection to a peer, or reconnect if the peer's address has changed.
         case connect(NodeID, HostPort)
-        /// Close a lane.
+        /// Close the connection to a peer.
         case disconnect(NodeID)
-        /// Close the connection of a lane and open a new one.
+        /// Close the connection to a peer and open a new one.
         case reconnect(NodeID)
         /// Encrypt and send a frame.
         case frame(NodeID, [UInt8])
@@ -16,7 +16,7 @@ struct BusState {
         case opened(LinkEnd)
         /// Answer a hello, within the rate limit.
         case answer(LinkHello)
-        /// Send a hello now to all peers without a session.
+        /// Send a handshake message (hello) now to every peer that has no session.
         case sendHellos
         /// Send the queued frames, then stop.
         case close

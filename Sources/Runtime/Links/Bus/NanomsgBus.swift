@@ -12,7 +12,8 @@ package final class NanomsgBus: Sendable {
     private let sending: LinkThread
     private let sender: SharedBusSender
 
-    /// The caller of ``send(_:)`` encrypts and sends up to this many bytes itself. The send thread does larger batches.
+    /// ``send(_:)`` encrypts and sends batches of up to this many bytes on the caller's thread. It leaves larger
+    /// batches to the send thread.
     private static let directSendLimit = 64 << 10
 
     /// Starts to listen, and starts the two threads.
@@ -43,9 +44,9 @@ package final class NanomsgBus: Sendable {
     /// Traffic and dropped frames since the bus was created.
     package var counters: LinkCounters { core.state.withLock { $0.counters } }
 
-    /// Connects to a node, and sends hellos until there is a session. If the node is already connected, this reconnects
-    /// only if the address has changed. Calls that would exceed ``BusSettings/peerLimit`` are ignored and counted as
-    /// ``DropReason/unreachable``.
+    /// Connects to a node, and sends handshake messages (hellos) until a session opens. If the node is already
+    /// connected, this reconnects only if the address has changed. Calls that would exceed ``BusSettings/peerLimit``
+    /// are ignored and counted as ``DropReason/unreachable``.
     package func connect(_ node: NodeID, at hostPort: HostPort) {
         core.command { state in
             guard state.queues[node] != nil || state.queues.count < core.settings.peerLimit else {
@@ -135,8 +136,8 @@ final class BusCore: Sendable {
         if enqueue(change) { wakeup.wake() }
     }
 
-    /// Like ``command(_:)``, but does not wake the send thread. Returns true if the new commands are the first in the
-    /// queue. The caller must then have them executed.
+    /// Like ``command(_:)``, but does not wake the send thread. Returns true if the queue was empty and now has
+    /// commands. The caller must then execute the commands or wake the send thread.
     func enqueue(_ change: (inout BusState) -> Void) -> Bool {
         state.withLock { state in
             guard !state.isClosing else { return false }

@@ -4,8 +4,8 @@ import Model
 
 /// A `NN_PUSH` socket of nanomsg. The owner must close it once.
 ///
-/// All methods may be called from any thread. The descriptors may only be polled: reading from one would abort the
-/// library.
+/// All methods may be called from any thread. Use the descriptors only for polling: if you read from one, the library
+/// aborts.
 struct NanomsgSocket: Sendable {
     private let socket: Int32
 
@@ -73,7 +73,7 @@ struct NanomsgSocket: Sendable {
         }
     }
 
-    /// Closes the socket. No other thread may be using it, because nanomsg reuses its number.
+    /// Closes the socket. No other thread may be using the socket, because nanomsg can give its number to a new socket.
     func close() {
         while nn_close(socket) != 0, nn_errno() == EINTR {}
     }

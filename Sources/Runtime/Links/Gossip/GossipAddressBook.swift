@@ -2,8 +2,8 @@ import Model
 
 /// Resolves and caches addresses. Names are looked up in the background.
 ///
-/// One name often stands for all nodes, for example a Kubernetes headless service. So a hello is sent to every address
-/// of a name, and the name is looked up again each time.
+/// One name often stands for all nodes, for example a Kubernetes headless service. So a handshake message (hello) is
+/// sent to every address of a name, and the name is looked up again for each hello.
 final class GossipAddressBook {
     private struct Entry {
         /// The addresses in the resolver's order; empty if the name was unknown.

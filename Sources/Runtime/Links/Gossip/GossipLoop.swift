@@ -34,8 +34,9 @@ final class GossipLoop {
     private var sessions: LinkSessions
     private var peers: [Boot: Peer] = [:]
     private var budget: TokenBucket
-    /// The first packet counter for the next session, higher than any that an ended session used. A counter must never
-    /// repeat under the same key, and a session that reopens after an eviction may get the same key.
+    /// The first packet counter for the next session. It is higher than all counters of ended sessions. A counter must
+    /// never be used twice with the same key, and a session that reopens after an eviction may get the same key as
+    /// before.
     private var freshCounter: UInt64 = 1
     private var counters = LinkCounters()
     /// The earliest time at which another refused hello may be reported.
@@ -53,7 +54,7 @@ final class GossipLoop {
         addresses = GossipAddressBook(family: socket.family, settings: core.settings, resolver: resolver)
         helloSealer = HelloSealer(identity: core.identity, channel: .gossip, keys: core.keys, random: core.random)
         helloOpener = HelloOpener(identity: core.identity, channel: .gossip, keys: core.keys)
-        // Only the bus limits the size of messages, so accept every message limit here.
+        // The limit on the size of messages matters only on the bus. So gossip accepts peers with any message limit.
         sessions = LinkSessions(
             identity: core.identity, bound: core.settings.peerLimit, frameLimit: .max, runsPerNode: 2)
         budget = TokenBucket(
@@ -152,7 +153,8 @@ final class GossipLoop {
         }
     }
 
-    /// Counts a hello that cannot open a session. Reports it if a configuration error is the likely cause.
+    /// Counts a handshake message (hello) that was refused. Also reports the refusal to the owner if the likely cause
+    /// is a configuration error.
     private func refuse(_ reason: DropReason, from source: GossipAddress, at now: MonotonicTime) {
         counters.drop(reason)
         guard reason.isMisconfiguration, now >= refusalTime else { return }
@@ -197,9 +199,9 @@ final class GossipLoop {
         events.append(.met(end.node, boot: end.boot, at: peer.hostPort))
     }
 
-    /// Repeats the `.met` event for an existing session. The membership protocol needs this event if it declared the
-    /// node dead while the node was unreachable. The event is rate-limited, because a replayed hello can also trigger
-    /// it.
+    /// Repeats the `.met` event for an existing session. The membership protocol may have declared the peer dead while
+    /// it was unreachable. This event tells the protocol that the peer is back. The event is rate-limited, because a
+    /// replayed hello can also trigger it.
     private func reportAgain(_ hello: LinkHello, at now: MonotonicTime) {
         guard let peer = peers[hello.sender.boot] else { return }
         guard budget.tryAcquire(at: now) else { return counters.drop(.answerLimited) }

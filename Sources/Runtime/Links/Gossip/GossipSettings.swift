@@ -11,14 +11,14 @@ package struct GossipSettings: Sendable {
     /// Maximum number of sessions. Above this limit, the session that has been silent longest is evicted. Default
     /// 1,024.
     package var peerLimit = 1024
-    /// How many hellos are answered in a burst, from all senders together. Default 128.
+    /// How many handshake messages (hellos) are answered in a burst, from all senders together. Default 128.
     package var answerBurst = 128
-    /// How many hellos are answered per second, from all senders together. Default 200.
+    /// How many handshake messages (hellos) are answered per second, from all senders together. Default 200.
     package var answerRate = 200
     /// Minimum interval between reports of refused hellos. Default 10 s.
     package var refusalInterval = Duration.seconds(10)
-    /// Once this many packets have gone to a peer without any answer, the socket sends a hello with each further
-    /// packet. Default 4.
+    /// Once this many packets have gone to a peer without any answer, the socket sends a handshake message (hello)
+    /// along with each further packet. Default 4.
     package var silentPacketLimit = 4
     /// How long the addresses of a name are cached. Default 30 s.
     package var nameLifetime = Duration.seconds(30)
@@ -46,7 +46,8 @@ package enum GossipError: Error, Equatable, Sendable, CustomStringConvertible {
 package enum GossipEvent: Sendable, Equatable {
     /// There is a session with this peer process. The event is repeated whenever the peer answers a hello.
     case met(NodeID, boot: Boot, at: HostPort)
-    /// A hello came from a node that cannot be a peer. Reported at most once per ``GossipSettings/refusalInterval``.
+    /// A handshake message (hello) was refused, because its sender cannot be a peer of this node. Reported at most once
+    /// per ``GossipSettings/refusalInterval``.
     case refused(at: HostPort, DropReason)
     /// An authenticated packet of the session.
     case packet(NodeID, boot: Boot, at: HostPort, [UInt8])

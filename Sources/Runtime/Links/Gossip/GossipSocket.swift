@@ -30,7 +30,8 @@ package final class GossipSocket: Sendable {
         core.post(.hello(hostPort), bytes: 0)
     }
 
-    /// Sends a packet to a specific process of a node. Without a session, it sends a hello and drops the packet.
+    /// Sends a packet to a specific process of a node. If there is no session with that process, drops the packet and
+    /// starts a handshake instead.
     package func send(_ packet: [UInt8], to node: NodeID, boot: Boot, at hostPort: HostPort) {
         guard packet.count <= core.settings.packetLimit else {
             return core.state.withLock { $0.counters.drop(.oversized) }
@@ -66,7 +67,7 @@ final class GossipCore: Sendable {
         var isClosing = false
     }
 
-    /// The number of bytes that each command counts towards the queue limit, in addition to its packet.
+    /// A fixed size in bytes that is added for each command when the size of the queue is computed.
     private static let commandCost = 64
 
     let identity: LinkIdentity

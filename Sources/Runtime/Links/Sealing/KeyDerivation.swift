@@ -53,7 +53,7 @@ package struct KeySchedule: Sendable {
         self.channel = channel
     }
 
-    /// The key for hellos, which all nodes of the cluster share.
+    /// The key for handshake messages (hellos). All nodes of the cluster share it.
     package func helloKey(_ key: ClusterKeyRing.Key) -> [UInt8] {
         var info = ByteWriter()
         info.string("roost 1 hello")

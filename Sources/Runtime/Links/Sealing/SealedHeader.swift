@@ -5,10 +5,10 @@ import Model
 /// - version: 1 byte
 /// - kind: 1 byte
 /// - key index: 1 byte
-/// - boot of the sender: 16 bytes
+/// - id of the sender's process (``Boot``): 16 bytes
 ///
-/// The header is followed by a 12-byte nonce in a hello, or by an 8-byte counter in a data frame. Then come the
-/// ciphertext and the tag.
+/// The header is followed by a 12-byte nonce in a handshake message (hello), or by an 8-byte counter in a data frame.
+/// Then come the ciphertext and the tag.
 package struct SealedHeader: Equatable, Sendable {
     /// The version that this build reads and writes.
     package static let version: UInt8 = 1

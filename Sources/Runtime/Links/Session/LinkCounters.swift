@@ -1,6 +1,6 @@
 /// Why a received frame, or a frame to send, was dropped.
 package enum DropReason: Int, Error, CaseIterable, Sendable {
-    /// Data with an invalid tag. It was forged, damaged, or encrypted for this node before it restarted.
+    /// Data with an invalid tag. It was forged, damaged, or encrypted for an earlier process of this node.
     case forged
     /// Too short for its header and tag.
     case truncated
@@ -24,9 +24,10 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case staleEcho
     /// A hello from a node that allows larger messages than this node can receive.
     case limitMismatch
-    /// A hello from a node that the bus was not asked to connect to.
+    /// A handshake message (hello) from a node that is not among the nodes that the bus should connect to.
     case stranger
-    /// A connection to the bus that did not authenticate in time, or had to make room for others.
+    /// A connection to the bus that was closed before it authenticated. Either its time ran out, or the bus needed room
+    /// for other connections.
     case unproven
     /// A hello that was not answered because of the rate limit.
     case answerLimited

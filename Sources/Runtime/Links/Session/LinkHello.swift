@@ -2,9 +2,9 @@ import Model
 
 /// A handshake message. It identifies the sender and refers to the last hello that the sender received from the peer.
 ///
-/// All hellos are padded to the same length, so an answer is never larger than the hello that caused it. Readers ignore
-/// the padding, so later versions can put new fields there. `versions.highest` is such a field. Older builds leave it
-/// zero and compare only the lowest version.
+/// All hellos are padded to the same length, so an answer is never larger than the hello that it answers. Readers
+/// ignore the padding, so later versions can put new fields there. For example, `versions.highest` was added in this
+/// way. Older builds send zero in its place, and compare only the lowest version.
 package struct LinkHello: Equatable, Sendable {
     /// The version of this layout.
     package static let layout: UInt8 = 1
@@ -17,7 +17,7 @@ package struct LinkHello: Equatable, Sendable {
     package struct Echo: Equatable, Sendable {
         /// Identifies the receiver's process.
         package var boot: Boot
-        /// The ticket from the receiver's last hello.
+        /// The challenge value (`ticket`) from the last hello that the sender got from the receiver.
         package var ticket: UInt64
 
         package init(boot: Boot, ticket: UInt64) {
@@ -28,10 +28,10 @@ package struct LinkHello: Equatable, Sendable {
 
     /// The sender's node and process.
     package var sender: LinkEnd
-    /// A value that the receiver must return in its echo. It changes when a session with that peer opens or ends, so a
-    /// replayed hello never matches.
+    /// A challenge: the receiver must send this value back in its `echo`. The value changes when a session between the
+    /// two nodes opens or ends, so a replayed hello never has the right value.
     package var ticket: UInt64
-    /// What the sender knows about the receiver; nil if the sender has no hello from the receiver to echo.
+    /// What the sender knows about the receiver; nil if the sender has no earlier hello from the receiver.
     package var echo: Echo?
     /// Whether the sender has a session with the process named in `echo`.
     package var hasSession: Bool

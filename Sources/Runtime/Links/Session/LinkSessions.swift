@@ -1,26 +1,29 @@
 import Model
 
-/// The handshakes and sessions with other nodes on one link.
+/// The handshakes and sessions with other nodes on one link (the bus or gossip).
+///
+/// A handshake consists of three messages, called hellos. A hello can have an *echo*, which repeats values from the
+/// other side's last hello:
 ///
 /// - A → B: hello without an echo
 /// - B → A: hello with an echo of A. A opens the session.
 /// - A → B: hello with an echo of B. B opens the session.
 ///
-/// A session opens only if the hello echoes two values: the id of this process (its boot), and the ticket that this
-/// node currently expects from the peer. The peer can learn the ticket only from a recent hello, so a replayed hello
-/// never opens or replaces a session. The node answers other hellos without storing any state.
+/// A session opens only if the hello echoes two values: the id of this process (its boot), and the *ticket*, a
+/// challenge value that this node has sent to the peer. The peer can learn the ticket only from a recent hello, so a
+/// replayed hello never opens or replaces a session. The node answers other hellos without storing any state.
 ///
 /// On the bus, each peer has one session, which is replaced when the peer restarts. The gossip link allows two sessions
-/// per node: the membership protocol must reach both the old and the new process to find out whether the old process is
-/// still running.
+/// per node. After a restart, the membership protocol must reach both the old and the new process, to find out whether
+/// the old process is still running.
 package struct LinkSessions: Sendable {
     /// A session with one process of a node.
     package struct Session: Sendable, Equatable {
         /// Identifies the peer's process.
         package let boot: Boot
-        /// The ticket that the peer must echo.
+        /// This node's challenge value, which the peer must send back in its hellos.
         package let ticket: UInt64
-        /// The peer's latest ticket, which this node must echo.
+        /// The peer's latest challenge value, which this node must send back in its hellos.
         package fileprivate(set) var peerTicket: UInt64
         /// When the peer was last heard from, as a value of the logical `clock`. The session with the lowest value is
         /// evicted first.
@@ -38,7 +41,7 @@ package struct LinkSessions: Sendable {
         package var ended: LinkEnd?
         /// Whether to answer with a hello.
         package var answer = false
-        /// Why the hello was rejected; nil if it does not count as a drop.
+        /// Why the hello was rejected, for the counters of dropped frames; nil if it is not counted as dropped.
         package var dropped: DropReason?
 
         package init(
@@ -151,7 +154,7 @@ package struct LinkSessions: Sendable {
         return end
     }
 
-    /// Returns why a hello can never open a session; nil if it can.
+    /// Checks whether a hello is acceptable at all. Returns the reason if it can never open a session; otherwise nil.
     func refusal(of hello: LinkHello) -> DropReason? {
         if hello.sender.boot == identity.boot { return .reflected }
         if hello.sender.node == identity.node, runsPerNode == 1 { return .duplicateIdentity }
@@ -159,8 +162,8 @@ package struct LinkSessions: Sendable {
         return Self.fits(messageLimit: hello.messageLimit, frameLimit: frameLimit) ? nil : .limitMismatch
     }
 
-    /// The ticket that a peer must echo. On the bus, a restarted peer echoes the ticket of the session that it
-    /// replaces.
+    /// The challenge value (ticket) that a peer must send back. On the bus, a restarted peer must send back the ticket
+    /// of the old session, which its new session replaces.
     private func ticket(for end: LinkEnd) -> UInt64 {
         (self[end] ?? (runsPerNode == 1 ? self[end.node] : nil))?.ticket ?? defaultTicket
     }
@@ -188,8 +191,9 @@ package struct LinkSessions: Sendable {
         return clock
     }
 
-    /// Makes room for a new session with `node`, if needed. If that node is at its session limit, evicts its
-    /// longest-silent session. Otherwise, if the total limit is reached, evicts the longest-silent session of any node.
+    /// Makes room for a new session with `node`, if needed. The session that has been silent longest is evicted. It is
+    /// one of the sessions with `node` if that node is at its session limit. Otherwise, if the total limit is reached,
+    /// it can be a session with any node.
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if runsPerNode == 1, let replaced = own.first {

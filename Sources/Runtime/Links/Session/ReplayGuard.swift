@@ -1,6 +1,7 @@
 /// Detects replayed frames by their counters.
 package struct ReplayGuard: Sendable {
-    /// A gossip packet is rejected if its counter is this far or further below the highest counter received.
+    /// A gossip packet is rejected as too old if its counter is lower than the highest received counter by this amount
+    /// or more.
     package static let window: UInt64 = 1024
 
     private var highest: UInt64

@@ -13,7 +13,7 @@ package final class LinkWakeup: Sendable {
 
     deinit { close(descriptor) }
 
-    /// Wakes the thread, or prevents its next sleep.
+    /// Wakes the thread. If the thread is not sleeping, its next `poll(2)` returns at once.
     package func wake() {
         var one: UInt64 = 1
         // This fails only if 2^64 − 2 wakeups are pending. The thread then wakes up anyway.
