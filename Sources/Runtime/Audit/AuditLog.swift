@@ -22,8 +22,9 @@ package final class AuditLog: Sendable {
 
     /// The entries written since this node created the topic.
     ///
-    /// A node that has just started may not know yet that its cluster has deleted an earlier topic with this name. The
-    /// new topic is then deleted too, and its entries must be written again.
+    /// The cluster may have deleted an earlier `$audit` topic, and a node that has just started may not know this yet.
+    /// When the node learns of the deletion, the deletion also removes the topic that the node has just created. The
+    /// entries must then be written again.
     private struct EarlyEntries {
         static let countLimit = 1_000
         static let timeLimit: Duration = .seconds(600)
@@ -83,7 +84,8 @@ package final class AuditLog: Sendable {
         let (result, isNew) = ledger.sequence(from: nil) { sequencer, batch in
             let isNew = sequencer.registry.topic(.audit) == nil
             if isNew {
-                // The topic's permission mask lets everybody read, so roles alone control read access.
+                // The topic's permission mask lets everybody read. Only the roles decide who can actually read the
+                // topic.
                 let settings = TopicSettings(
                     retention: Self.retention,
                     permission: PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read]))
@@ -99,7 +101,7 @@ package final class AuditLog: Sendable {
         return result
     }
 
-    /// Writes the early entries again if their topic was deleted.
+    /// Writes the entries in `early` again if the topic was deleted. See `EarlyEntries`.
     private func repeatLost(_ early: inout EarlyEntries?, at now: WallTime) {
         guard let entries = early else { return }
         if ledger.read({ $0.registry.ended(.audit) }) >= entries.generation {
@@ -110,7 +112,7 @@ package final class AuditLog: Sendable {
         }
     }
 
-    /// Writes an action that could not be recorded to the node's log instead.
+    /// Writes an action to the node's diagnostic log, because it could not be recorded in `$audit`.
     private func report(_ entry: AuditEntry, _ reason: String) {
         logger.warning(
             "an action could not be recorded in $audit",

@@ -33,7 +33,7 @@ package final class Backups: Sendable {
         var description: BackupDescription?
     }
 
-    /// A new backup can replace one that nobody has read for this long: 10 minutes.
+    /// If nobody has read a backup for this long, a new backup can replace it: 10 minutes.
     static let timeout: Duration = .seconds(600)
     /// The maximum size of one read: 8 MiB.
     static let readLimit = 8 << 20

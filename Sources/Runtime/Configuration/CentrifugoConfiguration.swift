@@ -10,12 +10,13 @@ package struct CentrifugoConfiguration: Sendable {
     private(set) var subscriptionTokens = TokenRules()
     /// The key for the server API; nil if the API uses the node's own authentication.
     private(set) var apiKey: String?
-    /// Whether API errors have an HTTP status other than 200, even if the request does not ask for that.
+    /// Whether the API always reports errors with an HTTP error status. If false, errors have the status 200 unless the
+    /// request asks for an error status.
     private(set) var usesErrorStatus = false
 
     /// What makes a token valid.
     struct TokenRules {
-        /// If empty, the node's own keys apply.
+        /// The keys that verify tokens. If the list is empty, the node's own keys are used.
         var keys: [TokenKey] = []
         var audience: String?
         var issuer: String?
@@ -42,8 +43,9 @@ package struct CentrifugoConfiguration: Sendable {
         try file.refuseUnsupported()
     }
 
-    /// Reserves the topics of Pusher apps, so that Centrifugo's namespace permissions do not apply to them. An empty
-    /// prefix is not reserved, because such an app is meant to share its topics.
+    /// Reserves the topics of Pusher apps, so that Centrifugo's namespace permissions do not apply to them. If an app
+    /// has an empty topic prefix, its topics are not reserved, because the app is meant to share them with other
+    /// clients.
     mutating func reserveTopics(of apps: [PusherApp.Settings]) {
         guard !settings.usesRoles else { return }
         let prefixes: [String] = apps.flatMap { [$0.namespace.publicPrefix, $0.namespace.privatePrefix] }

@@ -1,6 +1,7 @@
 import Yams
 
-/// The values in a configuration file of Centrifugo, by dotted key. Reading a value removes it.
+/// The values in a configuration file of Centrifugo, by key, such as `client.channel_limit`. Reading a value removes
+/// it.
 struct CentrifugoFile {
     private let path: String
     private var values: [String: String] = [:]
@@ -13,7 +14,7 @@ struct CentrifugoFile {
         // The keys of Centrifugo 5.
         "namespaces.", "token_", "api_key",
     ]
-    /// Keys in the strict sections that are safe to ignore, because they only save bandwidth or memory.
+    /// Keys in `strictSections` that are safe to ignore, because their only purpose is to save bandwidth or memory.
     private static let optimizations: Set<Substring> = [
         "allowed_delta_types", "delta_publish", "allow_channel_compaction", "history_meta_ttl",
     ]
@@ -23,7 +24,7 @@ struct CentrifugoFile {
     init(path: String) throws(ConfigurationError) {
         self.path = path
         let text = try NodeConfiguration.text(ofFile: path)
-        // The parser's message is not shown, because it quotes the file, which has secrets.
+        // Do not show the parser's error message. It quotes the file, and the file contains secrets.
         guard let root = try? Yams.compose(yaml: text), root.mapping != nil else {
             throw invalid("must be a configuration of Centrifugo 6 in JSON or YAML")
         }

@@ -10,7 +10,7 @@ extension NodeConfiguration {
         package var connections = 100_000
         /// The maximum number of connections from one address; default 10,000; nil for no limit.
         package var connectionsPerAddress: Int? = 10_000
-        /// Addresses exempt from the per-address limit; default loopback addresses.
+        /// Addresses that are exempt from the per-address limit; by default, the loopback addresses.
         package var exemptAddresses = AddressBlock.loopback
         /// The maximum rate of WebSocket upgrades per second; default 5,000; nil for no limit.
         package var upgradesPerSecond: Int? = 5_000
@@ -24,8 +24,8 @@ extension NodeConfiguration {
         package var requestBurst: Int?
         /// How long a connection may exceed its request rate before it is closed; default 10 s.
         package var excess: Duration = .seconds(10)
-        /// Once this many bytes are queued for a connection, it counts as slow and gets its messages from the log.
-        /// Default 256 KiB.
+        /// Once this many bytes are queued for a connection, the client counts as slow. Live delivery to it then stops,
+        /// and it catches up from the log. Default 256 KiB.
         package var outboundBytes = 262_144
         /// The maximum size of a request's head in bytes; default 16 KiB.
         package var headBytes = 16_384
@@ -33,7 +33,7 @@ extension NodeConfiguration {
         package var headFields = 100
         /// The maximum depth of a GraphQL request; default 20.
         package var graphQLDepth = 20
-        /// The maximum complexity of a GraphQL request in fields; default 20,000.
+        /// The maximum complexity of a GraphQL request, measured in fields; default 20,000.
         package var graphQLComplexity = 20_000
         /// The timeout for the first request head of a connection, including the TLS handshake; default 10 s.
         package var head: Duration = .seconds(10)
@@ -57,7 +57,8 @@ extension NodeConfiguration {
 
         package init() {}
 
-        /// The upper bound of `messageBytes`: a frame between nodes holds 2 MiB, including its headers.
+        /// The upper bound of `messageBytes`. A message and its headers must fit into one frame between nodes, which
+        /// holds 2 MiB.
         package static let largestMessage = 1_835_008
         /// The upper bound of all timeouts: a day.
         private static let longestSeconds = 86_400

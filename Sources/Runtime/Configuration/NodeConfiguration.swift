@@ -34,8 +34,9 @@ package struct NodeConfiguration: Sendable {
     package var cluster: String
     /// One to three key files, the current key first. If empty, the node creates a key in its data directory.
     package var clusterKeyFiles: [String]
-    /// The replication factor; default 3. A `replicated` publish waits for a majority of this many nodes. If the
-    /// cluster has fewer members, it waits for a majority of the members. Every member still stores every topic.
+    /// The replication factor; default 3. A `replicated` publish waits for a majority of this number of nodes, for
+    /// example 2 of 3. If the cluster has fewer members, the publish waits for a majority of the members. The factor
+    /// does not limit the number of copies: every member stores every topic.
     package var replicas: Int
     package var authSecretFile: String?
     /// Files with public keys: PEM or JSON Web Key Sets.
@@ -45,7 +46,7 @@ package struct NodeConfiguration: Sendable {
     package var anonymousRole: String?
     /// The role of tokens without roles; default `user`.
     package var tokenRole: String
-    /// Origins whose pages can use the cookie, or send requests without a token.
+    /// The origins of the web pages that may authenticate with the cookie, or send requests without a token.
     package var origins: [String]
     /// The host names that clients without a token may use to reach the node. IP addresses and this machine's own names
     /// are always allowed.
@@ -74,7 +75,8 @@ package struct NodeConfiguration: Sendable {
     /// Whether endpoints for conformance test suites are open; default false. They are only allowed on loopback
     /// addresses.
     package var testEndpoints: Bool
-    /// The wire format versions to use between nodes: all supported ones, or a single one in tests.
+    /// The wire format versions to use between nodes. Normally these are all supported versions; tests can choose a
+    /// single version.
     package var wireVersions: WireVersions
     package var limits: Limits
     /// Whether WebSocket messages are compressed if the client supports it; default true.
@@ -84,7 +86,8 @@ package struct NodeConfiguration: Sendable {
     /// Whether fan-out uses io_uring. With the default, `automatic`, the node uses io_uring only if that is faster.
     package var batchedSends: SendBatching
     package var access: AccessPolicy
-    /// The Pusher apps. If the file defines none and the node has no authentication, the node uses the development app.
+    /// The Pusher apps. If the file defines no apps and the node has no authentication, the node uses a built-in app
+    /// for development.
     package var pusherApps: [PusherApp.Settings] = []
     /// The names of this machine and of the addresses on which it listens.
     let ownHosts: [String]

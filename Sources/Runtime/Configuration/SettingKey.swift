@@ -1,8 +1,8 @@
 /// The settings of a node, with their names in `roost.yaml`. A dot separates the section from the rest of the name.
 ///
 /// The setting `limits.message-bytes` is the flag `--limits-message-bytes` and the environment variable
-/// `ROOST_LIMITS_MESSAGE_BYTES`. Lists are sequences in the file, and separated by commas in the environment. Roles can
-/// be defined only in the file.
+/// `ROOST_LIMITS_MESSAGE_BYTES`. In the file, a list is a YAML sequence. In an environment variable, its items are
+/// separated by commas. Roles can be defined only in the file.
 package enum SettingKey: String, CaseIterable, Sendable {
     case nodeName = "node-name"
     case data
@@ -79,7 +79,7 @@ package enum SettingKey: String, CaseIterable, Sendable {
 
     /// The section of the file that defines roles, by name.
     package static let roles = "roles"
-    /// The section of the file that defines how topics are created, by filter.
+    /// The section of the file with the rules for new topics. Its keys are topic filters.
     package static let topics = "topics"
     /// The section of the file that defines Pusher apps, by id.
     package static let pusher = "pusher"

@@ -99,7 +99,8 @@ package struct SettingLayer: Sendable {
         }
     }
 
-    /// Reads a section of named entries. Nested keys are joined with a dot, and the items of `lists` with commas.
+    /// Reads a section of named entries. Nested keys are joined with a dot. For the settings named in `lists`, the
+    /// items are joined with commas.
     private func entries(
         _ node: Yams.Node, of section: String, namedBy names: String, lists: Set<String> = []
     ) throws(ConfigurationError) -> [(String, [String: String])] {

@@ -40,7 +40,7 @@ package final class DirectoryStorage: Storage {
     }
 
     package func allocate(_ name: String, size: Int) throws(StorageError) {
-        // `create` opens files with `O_APPEND`, for which `posix_fallocate` fails.
+        // Do not use `create` here. It opens the file with `O_APPEND`, and `posix_fallocate` fails for such files.
         let descriptor = Glibc.open(full(name), O_RDWR | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
         guard descriptor >= 0 else {
             if errno == EEXIST { throw .exists(name) }
@@ -158,7 +158,8 @@ package final class DirectoryStorage: Storage {
     private func full(_ name: String) -> String { "\(path)/\(name)" }
 
     private func file(_ name: String) throws(StorageError) -> OpenFile {
-        // Open under the lock, so that a concurrent removal cannot leave a descriptor behind.
+        // Open the file under the lock. Otherwise another thread could remove the file at the same time, and this
+        // descriptor would never be closed.
         try open.withLock { files throws(StorageError) in
             if let known = files[name] { return known }
             let descriptor = Glibc.open(full(name), O_RDWR | O_APPEND | O_CLOEXEC)

@@ -31,8 +31,8 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
 
     /// Enqueues an element, and wakes the consumer if the element is urgent enough.
     ///
-    /// An urgent element always signals the consumer, even if ``enqueue(_:_:)`` has already requested a wakeup. That
-    /// method's caller may not have called ``wake()`` yet.
+    /// For an urgent element, this method always signals the consumer. It does not rely on an earlier
+    /// ``enqueue(_:_:)``, because the caller of that method may not have called ``wake()`` yet.
     package func put(_ element: Element, _ urgency: Urgency = .now) {
         if add(element, urgency).isUrgent { wake() }
     }
@@ -71,13 +71,15 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         case sometime
         /// Wakes the consumer, unless it is due to wake up soon anyway.
         case soon
-        /// More urgent than ``soon``. The consumer can choose to wake up for these elements but not for ``soon`` ones.
+        /// More urgent than ``soon``. The consumer can set its threshold so that these elements wake it and ``soon``
+        /// elements do not.
         case sooner
         /// Always wakes the consumer.
         case now
     }
 
-    /// Wakes the consumer. Do not hold a lock that the consumer needs, or it wakes up only to wait for that lock.
+    /// Wakes the consumer. Before calling this, release any lock that the consumer needs. Otherwise the consumer wakes
+    /// up and immediately blocks on that lock.
     package func wake() { pthread_cond_signal(condition) }
 
     /// Removes and returns all elements, in order. Waits until an urgent element arrives or the deadline passes.

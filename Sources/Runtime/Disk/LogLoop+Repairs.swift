@@ -1,8 +1,8 @@
 import Journal
 import Model
 
-// Repair of damaged segments. Reads, the scrub and recovery find the damage. The lost records are requested from peers,
-// and the log writes them back.
+// Repair of damaged segments. Damage is found by normal reads, by the scrub (a background check) and by recovery at
+// startup. The lost records are requested from peers, and the log writes them back.
 extension LogLoop {
     /// Reports the damage that recovery found, so that peers are asked for the lost records.
     mutating func beginRepairs() {

@@ -29,8 +29,8 @@ struct LogLoop: ~Copyable {
     /// The deadline for syncing what has been written.
     private var syncAt = MonotonicTime.distantFuture
     private var compactAt: MonotonicTime
-    /// When to write the next batch of records whose sync is deferred. `.distantFuture` if such records have stopped
-    /// arriving.
+    /// When to write the next batch of records whose sync is deferred because no publisher waits for it.
+    /// `.distantFuture` if no more such records are arriving.
     private var nextWriteAt = MonotonicTime.distantFuture
 
     /// The longest time that non-urgent elements stay queued. See ``LogThread/enqueue(_:bytes:)``.
@@ -105,14 +105,17 @@ struct LogLoop: ~Copyable {
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
         if let syncStartedAt, !isSlow, !hasFailed { next = min(next, syncStartedAt + settings.slowSyncLimit) }
-        // An overdue sync needs no timer: it waits for the running sync, whose completion wakes the thread.
+        // An overdue sync needs no timer. It can start only after the running sync, and the end of that sync wakes the
+        // thread.
         return syncAt > now ? min(next, syncAt) : next
     }
 
     /// Returns the urgency that a command must exceed to wake the thread before its next deadline.
     ///
-    /// If the deadline is near, records whose sync is deferred do not wake the thread. A completed sync wakes the
-    /// thread only if the synced records are awaited, or if another sync is due.
+    /// If the deadline is near, the threshold is higher:
+    ///
+    /// - New records do not wake the thread if nobody waits for their sync.
+    /// - A completed sync wakes the thread only if somebody waits for it, or if another sync is due.
     private func wakeThreshold(until next: MonotonicTime, from now: MonotonicTime) -> DiskMailbox<LogCommand>.Urgency {
         guard next <= now + settings.writeDelay else { return .sometime }
         return syncAt <= now || awaitedThrough > notifiedDurable ? .soon : .sooner
@@ -125,7 +128,7 @@ struct LogLoop: ~Copyable {
         return ticket
     }
 
-    /// Schedules the sync of written records: immediately if the sync is awaited, otherwise within `syncDelay`.
+    /// Schedules the sync of written records: immediately if somebody waits for the sync, otherwise within `syncDelay`.
     private mutating func scheduleSync(of batch: [Sequenced]) {
         let written = batch.lazy.filter { !$0.record.isOfMemory }
         guard !written.isEmpty else { return }
@@ -141,7 +144,7 @@ struct LogLoop: ~Copyable {
         syncAt = min(syncAt, now + max(.zero, settings.syncDelay - waited))
     }
 
-    /// Reports a sync that takes too long, and reports recovery when that sync completes.
+    /// Sends the notice `slow` if a sync takes too long, and the notice `recovered` when that sync completes.
     private mutating func checkSyncDuration() {
         guard !hasFailed else { return }
         if let syncStartedAt {
@@ -178,7 +181,8 @@ struct LogLoop: ~Copyable {
             do { try log.endBackup() } catch { notify(.maintenanceFailed(error)) }
             reply()
         case .beginRepairs:
-            // The log's owner may not have been ready for notices when the log was opened, so report the stall again.
+            // Report the stall again. The first report may have been sent while the log was being opened, before its
+            // owner was ready for notices.
             if isStalled { notify(.stalled(stallCause)) }
             beginRepairs()
         case .repair(let records): log.repair(records)
@@ -231,7 +235,7 @@ struct LogLoop: ~Copyable {
         compactAt = .zero
     }
 
-    /// Reports recovery once all pending records are written and the disk has free space.
+    /// Sends the notice `recovered` once all pending records are written and the disk has free space.
     private mutating func reportRecovery() {
         guard isStalled, pending.isEmpty, !log.isShortOfSpace else { return }
         isStalled = false
@@ -251,7 +255,7 @@ struct LogLoop: ~Copyable {
     mutating func fail(_ error: StorageError) {
         guard !hasFailed else { return }
         hasFailed = true
-        // A failed log is not compacted any more.
+        // Stop compacting the log, because it has failed.
         compactAt = .distantFuture
         notify(.failed(error))
     }
@@ -297,8 +301,9 @@ struct LogLoop: ~Copyable {
         }
     }
 
-    /// - Parameter isRetry: whether the first attempt did not find a message at its indexed location. The retry reads
-    ///   on the log thread, where segments cannot change, so it can tell whether the message is damaged.
+    /// - Parameter isRetry: true if the first attempt did not find a message where the index said it was. The message
+    ///   may have been moved, or it may be damaged. The retry can tell which, because it reads on the log thread, where
+    ///   segments cannot change.
     private mutating func answer(
         _ read: TopicRead, isRetry: Bool = false, _ reply: @escaping ReadQueue.Reply<TopicPage>
     ) {

@@ -2,7 +2,8 @@ import Journal
 import Model
 import Synchronization
 
-/// Runs the node's log on its own thread, with one more thread each for syncs, compaction and reads from disk.
+/// Runs the node's log on its own thread. Three more threads do the slow disk work: one syncs, one compacts and one
+/// reads.
 ///
 /// Appends do not wait for those three threads. Batches that are written during a sync become durable with the next
 /// sync.
@@ -38,14 +39,16 @@ package final class LogThread: Sendable {
         package var compactionInterval: Duration = .seconds(10)
         /// Delay between a failed append and the next attempt. Default 1 s.
         package var retryInterval: Duration = .seconds(1)
-        /// How long the log buffers a steady flow of records before it writes them. Applies only if nobody waits for
-        /// their sync. Default 25 ms. Waking the log thread for each record would cost more than writing the record.
+        /// How long the log collects a steady flow of records before it writes them together. The delay applies only if
+        /// no publisher is waiting for the sync. Default 25 ms. Waking the log thread for each record would cost more
+        /// than writing the record.
         package var writeDelay: Duration = .milliseconds(25)
-        /// The longest time that a record's sync can be deferred, including the time it is buffered. Default 50 ms.
-        /// Syncing each message published with `accepted` separately would cost more than all other work.
+        /// The longest time between the arrival of a record and its sync, if no publisher is waiting for the sync.
+        /// Default 50 ms. This applies to messages published with `accepted`. A separate sync for each of them would
+        /// cost more than all other work.
         package var syncDelay: Duration = .milliseconds(50)
-        /// How long a sync may take before the node refuses publishes. Must be shorter than the timeout of `stored`
-        /// replies. Default 3 s.
+        /// How long a sync may take before the node refuses publishes. Must be shorter than the timeout of a publish
+        /// that waits for `stored`. Default 3 s.
         package var slowSyncLimit: Duration = .seconds(3)
         /// How many bytes may be queued for writing before ``LogThread/hasRoom`` becomes false. Default 64 MiB.
         package var backlogLimit = 64 << 20
@@ -61,7 +64,7 @@ package final class LogThread: Sendable {
 
     private let mailbox = DiskMailbox<LogCommand>()
     private let syncs = DiskMailbox<SyncTicket?>()
-    /// The compaction thread's queue. It holds at most one ticket.
+    /// The compaction thread's queue. It holds at most one job.
     private let compactions = DiskMailbox<CompactionTicket?>()
     private let backlog = Atomic<Int>(0)
     private let settings: Settings
@@ -123,10 +126,10 @@ package final class LogThread: Sendable {
     /// Enqueues a batch as ``append(_:)`` does, but does not wake the thread. Returns whether the caller must call
     /// ``wake()``.
     ///
-    /// - Messages of memory topics do not wake the thread until 1 MiB is queued. Only readers need them, and reads go
-    ///   through the same queue.
-    /// - Records whose sync is deferred wake the thread only when the first one arrives. Those that follow are written
-    ///   together every ``Settings/writeDelay``.
+    /// - Messages of memory topics do not wake the thread until 1 MiB is queued. They are needed only for reads, and a
+    ///   read cannot overtake them because it goes through the same queue.
+    /// - If nobody waits for the sync of a series of records, only the first record wakes the thread. The later records
+    ///   are written in batches, every ``Settings/writeDelay``.
     ///
     /// - Parameter bytes: approximate size of the batch in memory, from ``LogLoop/cost(of:)``.
     package func enqueue(_ batch: [Sequenced], bytes: Int) -> Bool {
@@ -152,7 +155,7 @@ package final class LogThread: Sendable {
     /// Whether the write backlog is within its limit. Publishes must be refused while it is not.
     package var hasRoom: Bool { backlog.load(ordering: .relaxed) <= settings.backlogLimit }
 
-    /// Skips journal positions that no node has any more.
+    /// Skips a range of journal positions whose records no longer exist on any node.
     package func skip(_ run: AbsentRun) { mailbox.put(.skip(run)) }
 
     /// Reads from a topic. `reply` is called on the log thread, once all records that the read covers are appended.
@@ -160,8 +163,8 @@ package final class LogThread: Sendable {
         mailbox.put(.read(read, reply))
     }
 
-    /// Returns the file positions of messages. `reply` is called on the log thread, once all records that the survey
-    /// covers are appended.
+    /// Returns the file positions of messages. `reply` is called on the log thread, once all requested records are
+    /// appended.
     package func survey(_ read: SurveyRead, reply: @escaping @Sendable (SurveyPage?) -> Void) {
         mailbox.put(.survey(read, reply))
     }

@@ -39,7 +39,7 @@ struct ReadQueue {
     private let disk: DiskMailbox<DiskRead?>
     /// The number of unfinished reads on the thread that reads segments.
     private(set) var inFlight = 0
-    /// At this many reads in flight, further reads wait. This bounds the memory of their tickets and buffers.
+    /// The maximum number of reads in flight. Further reads wait, which bounds the memory that reads use.
     private static let inFlightLimit = 16
 
     init(disk: DiskMailbox<DiskRead?>) { self.disk = disk }

@@ -4,11 +4,11 @@ import Synchronization
 
 /// The event loops that serve clients.
 final class ClientLoops: Sendable {
-    /// Maps each loop's index to the port through which other threads call that loop.
+    /// Maps each loop's index to the handle through which other threads call that loop.
     private let ports = Mutex<[Int: FrontPort]>([:])
     private let ordered = Mutex<[FrontPort]>([])
 
-    /// The ports of all loops, ordered by loop index.
+    /// The handles of all loops, ordered by loop index.
     var all: [FrontPort] { ordered.withLock { $0 } }
 
     subscript(loop: Int) -> FrontPort? { ports.withLock { $0[loop] } }

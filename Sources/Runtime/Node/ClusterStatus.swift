@@ -15,8 +15,8 @@ package struct ClusterStatus: Sendable, Equatable {
     package struct Member: Sendable, Equatable {
         package let id: NodeID
         package let name: String
-        /// `alive`, `suspect`, `dead`, `away` or `left`. `absent` if this process has not seen the member since it
-        /// started.
+        /// The member's state: `alive`, `suspect`, `dead`, `away`, `left` or `absent`. `absent` means that this node
+        /// has not seen the member since this node started.
         package let state: String
         package let incarnation: UInt64
         /// Identifies the member's current process; nil if unknown.

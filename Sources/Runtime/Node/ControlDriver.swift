@@ -22,10 +22,10 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     func reportPresence(_ events: [PresenceEvent])
     /// Tells every client event loop which nodes are alive, and which of them are unreachable.
     func reportPeers(_ peers: LivingPeers)
-    /// Delivers a peer message to a local event loop. `peer` is nil if the message could not be sent and is being
-    /// returned to its sender.
+    /// Delivers a message from another event loop to an event loop of this node. If `peer` is nil, the message could
+    /// not be sent, and `loop` is the loop that tried to send it.
     func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?)
-    /// Reports the oldest wire version among the living members.
+    /// Reports the oldest version of the inter-node wire format that a living member uses.
     func reportLowestWireVersion(_ version: UInt8)
     /// Reports that another running process uses this node's id.
     func reportConflict()
@@ -33,7 +33,7 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     func reportRemoval()
 }
 
-/// Runs the control plane on its own event loop and performs its effects.
+/// Runs the control plane (membership and replication) on its own event loop, and performs the I/O that it requests.
 ///
 /// A separate loop keeps the node responsive to its peers while the client loops are busy.
 package final class ControlDriver: Sendable {
@@ -47,7 +47,8 @@ package final class ControlDriver: Sendable {
 
     private struct Inbox {
         private var inputs: [ControlPlane.Input] = []
-        /// The records that were queued after `inputs`. They become one input, so that peers get them in one frame.
+        /// The records that were queued after `inputs`. They are combined into one input, so that peers get them in one
+        /// frame.
         private var records: [Sequenced] = []
         /// Whether the loop is processing the inbox or is about to.
         var isWakeRequested = false
@@ -187,8 +188,8 @@ package final class ControlDriver: Sendable {
 
     package func wake() { loop.execute { self.drain() } }
 
-    /// Announces a change of the topics that a loop's subscribers need. Calls `confirmed` when every reachable member
-    /// has acknowledged it.
+    /// Tells the other nodes that a loop's subscribers now need a different set of topics. Calls `confirmed` when every
+    /// reachable member has acknowledged the change.
     package func interested(
         loop: Int, id: UInt64, added: [TopicFilter], removed: [TopicFilter], confirmed: @escaping @Sendable () -> Void
     ) {
@@ -250,7 +251,8 @@ package final class ControlDriver: Sendable {
         let core = core.value
         guard core.host != nil else { return }
         let now = core.clock().monotonic
-        // The records of a peer's frame come back through the inbox. The second pass handles them without a wakeup.
+        // The first pass sequences the records in a peer's frame, which adds them to the inbox. The second pass handles
+        // these records at once, so the loop does not have to be woken again.
         for isFirstPass in [true, false] {
             let inputs = inbox.withLock { inbox in
                 inbox.isWakeRequested = isFirstPass
@@ -268,7 +270,7 @@ package final class ControlDriver: Sendable {
         updateHasLanes()
     }
 
-    /// Records whether any peer is connected. New records wake the loop at once only if one is.
+    /// Records whether any peer is connected. New records wake the loop at once only while a peer is connected.
     private func updateHasLanes() {
         let hasLanes = core.value.plane.hasLanes()
         let isLate = inbox.withLock { inbox in

@@ -35,7 +35,8 @@ extension Engine {
         }
     }
 
-    /// Sequences a removal. Returns the local sequence number that must be synced to make it durable.
+    /// Adds a record that removes a member. Returns a local sequence number: the removal is durable once the log is
+    /// synced up to that number.
     func record(_ departure: DepartureRecord) -> UInt64 {
         let now = settings.clock().wall
         return ledger.sequence(from: nil) { sequencer, batch in
@@ -101,7 +102,8 @@ extension Engine {
         return nil
     }
 
-    /// Returns a refusal if a living member runs a version that cannot read this kind of record.
+    /// Returns a refusal if a living member uses a wire format older than `version`. Such a member could not read the
+    /// new record.
     func refusalOfOldVersions(
         _ version: UInt8 = WireVersions.departures, _ what: String = "members can be removed"
     ) async -> Refusal? {

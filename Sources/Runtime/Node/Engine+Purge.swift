@@ -27,8 +27,9 @@ extension Engine {
         return .success(ledger.read { $0.registry.forgottenCount })
     }
 
-    /// Purges the names of deleted topics automatically once there are too many. This requires every member to be alive
-    /// and to support purge records. An operator's purge checks only the living members.
+    /// Purges the names of deleted topics automatically once there are too many. The automatic purge runs only if every
+    /// member is alive and supports purge records. A purge that an operator requests is less strict: it checks only the
+    /// living members.
     func forgetManyDeletedNames() async {
         let isDue = ledger.read { !$0.registry.isPurged && $0.registry.deletedCount >= Self.deletedNameLimit }
         guard isDue, ledger.trouble == nil else { return }

@@ -23,7 +23,7 @@ extension Engine {
         await write(.removed(id: id))
     }
 
-    /// Returns the reason why a change to schedules is refused.
+    /// Returns the reason why a change to schedules is refused; nil if the change is allowed.
     private static func refusal(of change: ScheduleChange, replacing id: String?, _ registry: Registry) -> Refusal? {
         if let id, registry.schedules[id]?.schedule == nil { return .scheduleUnknown(id) }
         guard case .created(let schedule) = change else { return nil }

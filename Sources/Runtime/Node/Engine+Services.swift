@@ -78,8 +78,8 @@ extension Engine: NodeServices {
 
     package func afterSending(_ done: @escaping @Sendable () -> Void) { control.ask({ _ in true }) { _ in done() } }
 
-    /// Delivers a peer's message to a local event loop. If `peer` is nil, returns an undeliverable message to the loop
-    /// that sent it.
+    /// Delivers a message from another event loop to an event loop of this node. If `peer` is nil, the message could
+    /// not be sent, and `loop` is the loop that tried to send it.
     package func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?) {
         do throws(FormatError) {
             let peerMessage = try PeerMessage(bytes)
@@ -250,7 +250,7 @@ extension ClusterStatus.Member {
 }
 
 extension ControlPlane {
-    /// Whether a connected peer has not yet received everything that was sent to it.
+    /// Whether any frame that was sent to a connected peer has not arrived there yet.
     func hasUnreceivedFrames(at now: MonotonicTime) -> Bool {
         members.contains { member in
             guard let lane = replication.lag(of: member.id, at: now), lane.isConnected else { return false }

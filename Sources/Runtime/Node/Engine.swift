@@ -198,8 +198,8 @@ package final class Engine: Sendable {
 
     func takeInterestID() -> UInt64 { nextInterest.add(1, ordering: .relaxed).oldValue }
 
-    /// Once a second, reports changed subscriber counts to peers, and updates the audit log and the statistics for the
-    /// last hour.
+    /// Starts a task that runs once per second. It reports changed subscriber counts to peers, updates the audit log,
+    /// and updates the statistics for the last hour.
     private func startReportingCounts() {
         counting.withLock {
             $0 = Task { [weak self] in
@@ -232,7 +232,8 @@ package final class Engine: Sendable {
         }
     }
 
-    /// Logs when the system clock jumps, and when the node's clock matches it again.
+    /// Writes a log line when the system clock jumps, and another when the node's clock agrees with the system clock
+    /// again.
     private func reportJump(from known: inout Int64) {
         let deviation = SystemCalendar.shared.deviation
         defer { known = deviation }

@@ -3,8 +3,9 @@ import Synchronization
 
 /// The queues of the log thread and the control plane, which receive every sequenced record.
 ///
-/// The ledger needs these queues, and the control plane needs the ledger. So the ledger is created first, and
-/// ``connect(log:control:)`` must be called before anything is sequenced.
+/// The ledger and the control plane need each other, so this object starts out unconnected. First create the ledger
+/// with this object, then create the control plane, and then call ``connect(log:control:)``. Nothing may be sequenced
+/// before that call.
 final class LogAndControlQueues: RecordQueues {
     private let state = Mutex(State())
 

@@ -34,9 +34,10 @@ final class LogMonitor: Sendable {
         case .durable(let sequence, let isAwaited):
             let isReplicationAwaited = loops.reportDurable(through: sequence)
             control?.synced(through: sequence, isAwaited: isAwaited)
-            // A loop can be waiting for replication even if `isAwaited` is false: a client may publish a duplicate and
-            // ask for `replicated`. No wakeup is lost, because both sides check. The loop checks for a sync after it
-            // starts waiting, and this line checks for waiting loops after a sync.
+            // A loop can be waiting for replication even if `isAwaited` is false. For example, a client may publish a
+            // duplicate of an earlier message and ask for `replicated`. The control plane is woken in either order of
+            // events. If the loop starts to wait first, this line wakes the control plane. If the sync finishes first,
+            // the loop wakes the control plane when it starts to wait.
             if isReplicationAwaited { control?.wakeForPendingSync() }
         case .stalled(let error):
             logger.error("the disk cannot be written: publishes are refused", metadata: ["error": "\(error)"])

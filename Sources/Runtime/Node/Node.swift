@@ -23,7 +23,8 @@ package struct NodeFailure: Error, CustomStringConvertible {
     package var description: String { sentence }
 }
 
-/// Runs a complete node: connects the engine and the front, and contains no logic of its own.
+/// Runs a complete node. It only connects the ``Engine`` (storage and cluster) to the ``Front`` (client connections),
+/// and has no logic of its own.
 package enum Node {
     /// How long startup waits for another node to answer, and how long shutdown waits for peers to receive everything.
     static let timeout: Duration = .seconds(3)
@@ -185,7 +186,8 @@ package enum Node {
         case left
     }
 
-    /// Settings of the front, with the connection limit lowered to what the open file limit allows.
+    /// The settings for client connections. The connection limit is lowered if the limit on open files does not allow
+    /// that many connections.
     private static func frontSettings(_ configuration: NodeConfiguration, _ logger: Logger) -> FrontSettings {
         var settings = FrontSettings(configuration)
         settings.drainWindow = configuration.drainWindow

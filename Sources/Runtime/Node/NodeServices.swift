@@ -1,7 +1,8 @@
 import Broker
 import Model
 
-/// What the front needs from the rest of the node. No call blocks; replies may arrive on any thread.
+/// What the client-facing server (``Front``) needs from the rest of the node. No call blocks; replies may arrive on any
+/// thread.
 package protocol NodeServices: Sendable {
     var identity: NodeIdentity { get }
 
@@ -26,8 +27,8 @@ package protocol NodeServices: Sendable {
         _ task: QueryTask, for owner: QueryOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
     ) -> any QueryHandle
 
-    /// Announces a change of the memory topics that a loop's subscribers need. `confirmed` is called when every
-    /// reachable member has acknowledged it.
+    /// Tells the other nodes that a loop's subscribers now need a different set of memory topics. `confirmed` is called
+    /// when every reachable member has acknowledged the change.
     func announceInterest(
         loop: Int, added: [TopicFilter], removed: [TopicFilter], confirmed: @escaping @Sendable () -> Void)
 
@@ -65,8 +66,8 @@ package protocol NodeServices: Sendable {
     ///   risky, because this node may be on the smaller side of a network partition.
     func forget(_ member: String, isForced: Bool, user: String) async -> Result<RemovedMember, Refusal>
 
-    /// Makes every node replace the names of deleted topics with fingerprints. This also applies to topics that are
-    /// deleted later. Returns how many names have been replaced.
+    /// Makes every node replace the names of deleted topics with short hashes (fingerprints). This also applies to
+    /// topics that are deleted later. Returns how many names have been replaced.
     func forgetDeletedNames(user: String) async -> Result<Int, Refusal>
 
     /// Publishes an action of a user to `$audit`. Failures are logged.
@@ -99,7 +100,7 @@ package protocol NodeServices: Sendable {
     /// The statistics for the last hour, oldest first.
     var recentFigures: [RecentFigures.Sample] { get }
 
-    /// Metrics of everything except the front.
+    /// All metrics except those of the client-facing server (``Front``).
     func metrics() async -> [Metric]
 }
 

@@ -11,7 +11,8 @@ struct NodeStop {
     let group: MultiThreadedEventLoopGroup
     let logger: Logger
 
-    /// How long to wait for pending HTTP responses. Longer than the timeout of `stored` and `replicated`.
+    /// How long to wait for pending HTTP responses. This is longer than the timeout of a publish that waits for
+    /// `stored` or `replicated`.
     private static let answerLimit: Duration = .seconds(6)
     /// How long to wait for webhook requests that are in flight.
     private static let webhookLimit: Duration = .seconds(2)
@@ -41,7 +42,8 @@ struct NodeStop {
     }
 
     /// Moves all clients to other nodes within `window`, and waits until they have disconnected. Then saves the
-    /// progress of the queue groups, so that the node that takes over a group does not redeliver acknowledged messages.
+    /// progress of the queue groups. Without this, the node that takes over a group would deliver acknowledged messages
+    /// again.
     static func drain(_ front: Front, _ engine: Engine, window: Duration) async {
         let nodes = await engine.clusterStatus().alternativeAddresses
         // If there is no other node, disconnect the clients at once.
@@ -51,7 +53,7 @@ struct NodeStop {
         // Wait for acknowledgements even if this node has no clients left: group members on other nodes may still have
         // unacknowledged messages from this node.
         await wait(atMost: ClientConnection.ackLimit) { await front.pauseGroups() }
-        // Limit the wait for clients that ignore the close.
+        // Some clients ignore the close frame, so limit how long to wait for them.
         let grace: Duration = nodes.isEmpty ? .seconds(1) : ClientConnection.ackLimit + ClientConnection.moveLimit
         await wait(atMost: grace) { await front.clientCount() == 0 }
         _ = await front.pauseGroups()

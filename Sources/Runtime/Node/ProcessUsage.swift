@@ -4,8 +4,8 @@ import Synchronization
 
 /// CPU time and memory used by this process.
 package final class ProcessUsage: Sendable {
-    /// Minimum interval of a CPU measurement. Shorter measurements are inaccurate, so calls within this interval return
-    /// the previous result.
+    /// The minimum duration of a CPU measurement. Shorter measurements are inaccurate, so a call that comes sooner
+    /// returns the previous result.
     private static let interval: Duration = .milliseconds(500)
 
     private struct Reading {

@@ -4,7 +4,8 @@ import NIOSSL
 
 /// Applies a changed configuration while the node runs (SIGHUP). If any part is invalid, nothing is applied.
 struct Reload: Sendable {
-    /// The configuration at startup. Each reload lists the settings that differ from it and need a restart.
+    /// The configuration at startup. Each reload compares the new configuration with it, and lists the changes that
+    /// need a restart.
     let started: NodeConfiguration
     /// Reads flags, environment and configuration file again.
     let reread: @Sendable () throws(ConfigurationError) -> NodeConfiguration

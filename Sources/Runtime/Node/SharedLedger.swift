@@ -31,7 +31,7 @@ package final class SharedLedger: Sendable {
     let origin: Origin
     /// The last local sequence number that was assigned before this process started.
     private let restart: UInt64
-    /// The oldest wire version among the living members.
+    /// The oldest version of the inter-node wire format that a living member uses.
     let lowestWireVersion = Atomic(WireVersions.spoken.highest)
 
     private struct State {
@@ -73,7 +73,7 @@ package final class SharedLedger: Sendable {
         }
     }
 
-    /// Refuses new records that originate on this node, whatever the state of the disk. Pass nil to accept records
+    /// Refuses new records that originate on this node, even if the disk has no problem. Pass nil to accept records
     /// again.
     package func setClosed(_ reason: String?) { state.withLock { $0.closed = reason } }
 
@@ -115,7 +115,8 @@ package final class SharedLedger: Sendable {
         return trouble ?? (queues.hasRoom ? nil : "too many messages wait for this node's disk: try again soon")
     }
 
-    /// Why the node refuses even deletions of topics at present; nil if it accepts them.
+    /// Why the node cannot delete topics at present; nil if it can. Deletions can be possible even while publishes are
+    /// refused.
     package var deletionTrouble: String? {
         state.withLock { $0.closed == nil && $0.takesDeletions } ? nil : trouble
     }
@@ -157,11 +158,11 @@ package final class SharedLedger: Sendable {
     }
 }
 
-/// One event loop's interface to the ledger.
+/// One event loop's access to the shared sequencer (``SharedLedger``).
 package final class LoopLedger: Ledger, Sendable {
     private let shared: SharedLedger
     private let loop: Int
-    /// Whether the log thread must be woken at the end of the loop's turn.
+    /// Whether the log thread must be woken once the loop has finished handling its current input.
     private let mustWakeLog = Atomic<Bool>(false)
     package let origin: Origin
 
@@ -182,15 +183,15 @@ package final class LoopLedger: Ledger, Sendable {
         if let trouble = shared.trouble { return drafts.map { _ in .failure(.unavailable(trouble)) } }
         let now = shared.now
         let allowsMetadata = shared.lowestWireVersion.load(ordering: .relaxed) >= WireVersions.contentTypes
-        // If no publisher is waiting for a sync, deliver the messages before waking the log thread. On a busy core, the
-        // log thread would delay the deliveries.
+        // If no publisher is waiting for a sync, deliver the messages before waking the log thread. If both threads
+        // share a busy core, the log thread would otherwise delay the deliveries.
         let isSyncDeferred = !drafts.contains { $0.isAwaited }
         if isSyncDeferred { mustWakeLog.store(true, ordering: .relaxed) }
         return shared.sequence(from: loop, defersWakeup: isSyncDeferred) { sequencer, batch in
             batch.reserveCapacity(drafts.count)
             return drafts.map { draft in
-                // Refuse metadata while an older node is alive. Replication to that node would stop at this message
-                // until the node is upgraded.
+                // Refuse a message with metadata while a living node runs an older version. That node cannot receive
+                // the message, so replication to it would stop here until it is upgraded.
                 guard draft.metadata == nil || allowsMetadata else { return .failure(Self.upgradeNeeded) }
                 return sequencer.publish(draft, at: now, into: &batch)
                     .mapError { Refusal($0, draft.topic, key: draft.key) }
@@ -200,8 +201,8 @@ package final class LoopLedger: Ledger, Sendable {
 
     package func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal> {
         if let trouble = shared.trouble { return .failure(.unavailable(trouble)) }
-        // Require NFC. Clients compare names by code points, so an equivalent but unnormalized name would not match
-        // theirs.
+        // Require Unicode normal form C. Clients compare names by code points, so a name in another form would not
+        // match the name that they use.
         guard topic.source != nil || UserName.isComposed(topic.name.text) else {
             return .failure(.invalidMessage("the name of a new topic must be in Unicode's normal form C (NFC)"))
         }
@@ -268,13 +269,14 @@ extension Refusal {
     }
 }
 
-/// The control plane's interface to the ledger.
+/// The control plane's access to the shared sequencer (``SharedLedger``).
 package final class PeerLedger: ReplicaLedger, Sendable {
     private let shared: SharedLedger
     private let skipped: @Sendable (AbsentRun) -> Void
     package let origin: Origin
 
-    /// - Parameter skipped: tells the log which positions no node retains any more.
+    /// - Parameter skipped: called with each range of journal positions whose records no longer exist on any node, to
+    ///   inform the log.
     package init(shared: SharedLedger, skipped: @escaping @Sendable (AbsentRun) -> Void) {
         self.shared = shared
         self.skipped = skipped
@@ -321,8 +323,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     package func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
         // Matching can be slow, so use a copy of the registry instead of holding the lock.
         let (registry, tree) = (registry, FilterTree(filters))
-        // Look up exact names directly instead of scanning all topics. Exact names are common: each subscription that
-        // is waiting for its topic announces one.
+        // Look up exact names directly instead of scanning all topics. Filters without wildcards are common, because
+        // every subscription to a topic that does not exist yet announces such a filter.
         let names = filters.compactMap(\.exact)
         let candidates = names.count == filters.count ? names.compactMap { registry.topic($0) } : registry.liveTopics
         let topics = candidates.filter { $0.durability == .memory && tree.hasMatch(for: $0.name) }

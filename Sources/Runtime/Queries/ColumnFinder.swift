@@ -3,9 +3,12 @@ import Model
 
 /// Finds the message fields that a statement uses, and declares them as columns of the topics' tables.
 ///
-/// SQLite needs a table's columns before it can parse a statement. But only SQLite can tell whether a name is a field
-/// or is defined in the statement, like an alias. So names are first looked up in recent messages. If SQLite then
-/// reports a missing column, all messages are searched for it. If no message has the field, the query is refused.
+/// SQLite needs a table's columns before it can parse a statement. But only SQLite can tell whether a name refers to a
+/// message field or to something that the statement defines, such as an alias. The search therefore has three steps:
+///
+/// 1. Look for each name in recent messages, and declare the fields that are found.
+/// 2. If SQLite reports a missing column, search all messages for that field.
+/// 3. If no message has the field, refuse the query.
 struct ColumnFinder {
     /// An error message lists at most `listed` fields. It suggests corrections only for names of up to `longestName`
     /// bytes.
@@ -111,7 +114,8 @@ struct ColumnFinder {
         guard let wanted = missing.first(where: { name == $0.path || name.hasSuffix("." + $0.path) }) else {
             throw .refusal(.queryWrong("no such column: \(name)"))
         }
-        // Use the same scan for the other missing names, except those that could be aliases or subquery columns.
+        // Search for the other missing names in the same scan. Leave out names that could be aliases or columns of a
+        // subquery.
         let names = missing.filter { $0 == wanted || !$0.mayBeOther }
         missing.removeAll { names.contains($0) }
         for owner in Set(names.flatMap { owners(of: $0) }).sorted() {
@@ -124,7 +128,7 @@ struct ColumnFinder {
                 if try !tables[owner].fields(ofNewest: TopicTable.sample).has(reference.path) { owners.append(owner) }
             }
             let nearest = try nearest(to: reference.path, in: owners)
-            // A live query may use a field that future messages will have.
+            // A live query may use a field that no message has yet, because future messages may have it.
             guard nearest == nil, query.isLive else {
                 throw .refusal(.queryWrong(try refusal(reference.path, owners, nearest)))
             }

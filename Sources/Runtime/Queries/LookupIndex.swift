@@ -1,7 +1,7 @@
 import JSON
 
-/// An index of a topic's rows by the value of one column. Without it, a join would read the whole topic for each row of
-/// the other table.
+/// An index of a topic's rows by the value of one column. Without this index, a join would read the whole topic for
+/// each row of the other table.
 struct LookupIndex {
     private var rows: [MessageRow] = []
     /// Hash chains. `firsts` maps a hash to its first row. `nexts` maps a row to the next row with the same hash, or

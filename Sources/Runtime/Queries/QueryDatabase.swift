@@ -51,11 +51,13 @@ final class QueryDatabase {
             }, Unmanaged.passUnretained(self).toOpaque())
     }
 
-    /// SQLite's in-memory file system, used for temporary tables and sort data. It makes sorts interruptible: SQLite
-    /// sorts files in blocks of 1 MiB (vdbesort.c), but sorts other data in a single step.
+    /// SQLite's in-memory file system, used for temporary tables and sort data. It allows a sort to be interrupted.
+    /// When SQLite can use temporary files, it sorts in blocks of 1 MiB (vdbesort.c). Without files, it sorts all data
+    /// in a single step.
     private static let fileSystem = "memdb"
 
-    /// The authorizer: allows statements to read the query's topics and JSON, and to call known functions.
+    /// The authorizer. It allows a statement to read the query's topics, to read the JSON tables (`json_each`,
+    /// `json_tree`), and to call known functions.
     private func allows(
         _ action: CInt, _ first: UnsafePointer<CChar>?, _ second: UnsafePointer<CChar>?, _ schema: UnsafePointer<CChar>?
     ) -> Bool {

@@ -3,11 +3,15 @@ import Glibc
 
 /// The functions that queries can call, including replacements for some of SQLite's.
 ///
-/// SQLite cannot be interrupted while it computes one function, so queries can only use functions whose time is linear
-/// in the size of their arguments. SQLite's `instr`, `replace`, `trim`, `like` and `glob` take time proportional to the
-/// product of two lengths: hours for texts of a megabyte. Roost replaces them with interruptible versions that give the
-/// same results. `json_patch` is equally slow, and `json_set` and `json_insert` overflow the stack for long paths, so
-/// these three are not available. Functions of newer SQLite versions are not available until they have been measured.
+/// SQLite cannot be interrupted while it computes one function. So queries can use a built-in function only if its
+/// running time is linear in the size of its arguments.
+///
+/// - The time of `instr`, `replace`, `trim`, `like` and `glob` is proportional to the product of two argument lengths.
+///   For texts of a megabyte, that means hours. Roost replaces these functions with interruptible versions that give
+///   the same results.
+/// - `json_patch` is just as slow, and is not available.
+/// - `json_set` and `json_insert` are not available, because they overflow the stack for long paths.
+/// - Functions of newer SQLite versions are not available until their running time has been measured.
 enum QueryFunctions {
     static let known: Set<String> = [
         // Core (sqlite.org/lang_corefunc.html)
@@ -56,8 +60,8 @@ enum QueryFunctions {
         return UnsafeBufferPointer(start: text, count: Int(sqlite3_value_bytes(value)))
     }
 
-    /// Reports string processing work to the query's guard. If the query must stop, sets an error as the SQL function's
-    /// result and returns false.
+    /// Tells the ``QueryGuard`` how much text was processed, and checks whether the query must stop. If it must stop,
+    /// sets an error as the SQL function's result and returns false.
     private static func mayContinue(_ context: OpaquePointer?, _ work: Int) -> Bool {
         Unmanaged<QueryDatabase>.fromOpaque(sqlite3_user_data(context)!)._withUnsafeGuaranteedRef { database in
             do throws(QueryStop) {

@@ -10,8 +10,8 @@ enum QueryStop: Error, Sendable {
     case refusal(Refusal)
 }
 
-/// Enforces the limits of a running query and counts what it reads. Other threads can only tell it to stop; everything
-/// else is used only by the thread that runs the query.
+/// Enforces the limits of a running query and counts what it reads. Other threads can only request a stop. All other
+/// methods are for the thread that runs the query.
 final class QueryGuard: @unchecked Sendable {
     /// The client's limits for the whole query.
     private let limits: QueryLimits
@@ -47,7 +47,8 @@ final class QueryGuard: @unchecked Sendable {
         if time > 0 { throw .limit(.time(.milliseconds(time))) }
     }
 
-    /// Checks whether the query must stop, once per MiB of work. Call it in loops over messages or text.
+    /// Counts processed bytes, and checks after each MiB whether the query must stop. Call it in loops over messages or
+    /// text.
     ///
     /// - Parameter work: the approximate number of bytes processed since the last call.
     func step(_ work: Int = 1_024) throws(QueryStop) {

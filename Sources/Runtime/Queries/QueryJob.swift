@@ -6,8 +6,8 @@ import Synchronization
 
 /// Runs one query in time slices.
 ///
-/// Slices run one at a time on the service's threads. Other threads can only schedule a slice. The properties that are
-/// not in `control` are used only by the slices.
+/// Slices run one at a time on the service's threads. Other threads can only schedule a slice. Those threads access
+/// only `control`; all other state belongs to the slices.
 ///
 /// Backpressure: the query sends one chunk at a time. It sends the next only after the client has read the previous one
 /// and ``resume()`` is called.
@@ -51,7 +51,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
     private var remembered = RememberedRows()
     private var current = RememberedRows()
 
-    /// The rows of one pass of a live query, and how often each occurred.
+    /// The rows that one execution of a live query returned, and how often each row occurred.
     private struct RememberedRows {
         var counts: [QueryRow: Int] = [:]
         var bytes = 0
@@ -74,8 +74,9 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         guardian.figures.sources = task.topics.map { QueryFigures.Source(topic: $0.name) }
     }
 
-    /// Returns the time and byte limits in effect: normally the lower of the client's limit and the node's. A live
-    /// query keeps the client's limits, because the node's apply separately to each pass.
+    /// Returns the time and byte limits for the whole query. Normally each is the lower of the client's limit and the
+    /// node's limit. For a live query, only the client's limits are returned. The node's limits then apply separately
+    /// to each execution of the statement.
     private static func limits(of query: Query, _ settings: QuerySettings) -> QueryLimits {
         var limits = query.limits
         let (time, bytes) = (limits.time ?? settings.time, limits.bytes ?? settings.bytes)
@@ -178,7 +179,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return plan
     }
 
-    /// A column name counts towards the size of a chunk only with the bytes beyond this length.
+    /// When the size of a chunk is estimated, the first 32 bytes of each column name are not counted.
     private static let uncountedNameBytes = 32
 
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }
@@ -197,7 +198,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         guardian.figures.rows += 1
     }
 
-    /// Reserves memory for a row that a live query must remember until its next pass has ended.
+    /// Reserves memory for a row that a live query must remember until the next execution of its statement has ended.
     private func remember(_ row: QueryRow, _ size: Int) throws(QueryStop) {
         guard current.counts.count < Self.rememberedRows else {
             throw .refusal(
@@ -275,7 +276,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         memory.release(remembered.bytes)
         (remembered, current) = (current, RememberedRows())
         let now = LinkClock.now()
-        // Pause for at least four times as long as the pass took, so that slow queries run less often.
+        // Pause for at least four times as long as this execution took, so that slow queries run less often.
         nextPass = now + max(service.settings.liveInterval, (now - passBegan) * 4)
         try plan.finishPass()
         isWaitingForMessages = true
@@ -283,7 +284,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         try checkForNewMessages(plan)
     }
 
-    /// Sends rows that are due, and starts the next pass if there are new messages.
+    /// Sends rows that are due. If there are new messages, executes the statement again.
     private func checkForNewMessages(_ plan: QueryPlan) throws(QueryStop) {
         let now = LinkClock.now()
         let isPulse = task.query.pulse.map { now - lastDelivery >= $0 } ?? false

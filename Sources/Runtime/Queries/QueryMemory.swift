@@ -31,15 +31,16 @@ final class MemoryBudget: Sendable {
 
 /// The memory of one query: SQLite's allocations, and the messages and rows that are kept outside of SQLite.
 ///
-/// SQLite cannot be interrupted while it prepares a statement, but it allocates memory all the time. So a query that
-/// must stop gets no more memory, which makes SQLite give up. Confined to the thread that runs the query.
+/// SQLite cannot be interrupted while it prepares a statement, but it allocates memory all the time. To stop a query in
+/// that phase, this class refuses further allocations, and SQLite then fails with an error. Confined to the thread that
+/// runs the query.
 final class QueryMemory {
     private let limit: Int
     private let budget: MemoryBudget
     private let guardian: QueryGuard
     private var used = 0
-    /// The bytes reserved in the shared budget. They are reserved in steps, so that threads do not contend for the
-    /// budget at every allocation.
+    /// The bytes reserved in the shared budget. They are reserved in large portions, so that threads do not contend for
+    /// the budget at every allocation.
     private var reserved = 0
     private static let step = 1 << 18
 
@@ -93,7 +94,7 @@ final class QueryMemory {
         pthread_getspecific(key).map { Unmanaged<QueryMemory>.fromOpaque($0) }
     }
 
-    /// Makes SQLite allocate through this type. Happens once per process.
+    /// Makes SQLite allocate its memory through this class. Only the first call has an effect.
     static func install() { _ = isInstalled }
 
     private static let isInstalled: Bool = {

@@ -122,8 +122,8 @@ final class QueryPlan {
         var columns: [QueryColumn] = []
         var taken: Set<String> = []
         var counts: [String: Int] = [:]
-        /// The field names that are already taken by earlier columns. Only columns that hold a whole message add names
-        /// here.
+        /// The field names that earlier columns already use. Only a column that holds a whole message adds names to
+        /// this set: the names of the message's fields.
         var keys: Set<String> = []
         for (name, origin) in zip(names, origins) {
             let column = origin.map { tables[$0.table].columns[$0.column] }
@@ -194,7 +194,7 @@ extension QueryPlan {
     /// Parses a `_timestamp`.
     private static func time(_ text: String) -> WallTime { Timestamp.time(text) ?? WallTime(milliseconds: 0) }
 
-    /// Ends a pass of a live query, and records how far the query has read.
+    /// Ends one execution of a live query's statement, and records how far the query has read.
     func finishPass() throws(QueryStop) {
         cursor.reset()
         for table in tables {
@@ -203,7 +203,7 @@ extension QueryPlan {
         }
     }
 
-    /// Whether there are new messages since the last pass.
+    /// Whether there are new messages since the statement was last executed.
     func hasNewMessages() throws(QueryStop) -> Bool {
         let now = source.sequence()
         for table in tables {
@@ -212,7 +212,7 @@ extension QueryPlan {
         return false
     }
 
-    /// Starts the next pass of a live query. An incremental query reads only new messages.
+    /// Starts the next execution of a live query's statement. An incremental query reads only new messages.
     func startPass() throws(QueryStop) {
         let now = source.sequence()
         for table in tables { table.startPass(base: isIncremental ? table.reached : Cursor(), through: now) }

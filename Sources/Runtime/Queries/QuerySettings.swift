@@ -26,7 +26,8 @@ package struct QuerySettings: Sendable {
     /// The maximum size of a value, and of a row while SQLite processes it. This is enough for the largest configurable
     /// message plus the other columns. Default 2 MiB.
     ///
-    /// SQLite cannot be interrupted while it processes one value, so this also limits the time to stop a query.
+    /// SQLite cannot be interrupted while it processes one value, so this size also limits how long it takes to stop a
+    /// query.
     package var valueBytes = 2 << 20
     /// The maximum size of a row in the result. Default 8 MiB.
     package var rowBytes = 8 << 20

@@ -6,7 +6,7 @@ import Model
 package struct QuerySource: Sendable {
     let log: LogThread
     let storage: any Storage
-    /// The last sequence number that the node has assigned.
+    /// The last local sequence number that the node has assigned.
     let sequence: @Sendable () -> UInt64
 
     /// How often a thread that waits for the log checks whether the query must stop: every 50 ms.

@@ -48,7 +48,7 @@ final class QueryThreads: Sendable {
     /// Waits for work. Returns nil after the timeout, when the thread must end.
     private func next() -> (@Sendable () -> Void)? {
         let isIdle = state.withLock { state in
-            // Take queued work at once. Otherwise this thread becomes idle.
+            // If work is queued, take it at once. If there is none, this thread becomes idle.
             guard state.work.isEmpty else { return false }
             state.idle += 1
             return true
@@ -73,12 +73,14 @@ final class QueryThreads: Sendable {
 
 /// Limits how many queries run at the same time, and schedules the users' queries fairly.
 ///
-/// A running query yields its turn regularly, whenever SQLite calls back. If SQLite does not call back in time, the
-/// query loses its turn: it continues to run, but the others no longer wait for it.
+/// A query needs a *turn* (a time slice) to run. Whenever SQLite calls the progress handler, the query can hand its
+/// turn to a waiting query. If SQLite does not call the handler in time, the query loses its turn: it continues to run,
+/// but the other queries no longer wait for it.
 final class QueryTurns: Sendable {
-    /// The length of a turn if others are waiting.
+    /// How long a query may run before it must let a waiting query run.
     private static let length: Duration = .milliseconds(20)
-    /// How long others wait for a query that does not yield.
+    /// How long waiting queries wait for a running query that does not pause. After this time, the next query starts
+    /// anyway.
     private static let timeout: Duration = .milliseconds(100)
 
     private struct State {
@@ -162,7 +164,7 @@ package enum QueryOwner: Hashable, Sendable {
 /// The shared state of all queries of one owner.
 final class QueryShare: Sendable {
     let memory: MemoryBudget
-    /// The number of the last turn that was assigned to any of the owner's queries.
+    /// Identifies when one of the owner's queries last got a time slice. Slices are numbered in ascending order.
     let lastTurn = Atomic<UInt64>(0)
     private let open = Atomic<Int>(0)
 

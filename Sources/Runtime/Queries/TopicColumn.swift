@@ -37,7 +37,7 @@ enum TopicColumn: Equatable {
     /// Whether every topic has a column with this name.
     static func isCommon(_ name: String) -> Bool { common.contains { $0.name.isSameSQLName(as: name) } }
 
-    /// The names that Lenses uses for some of the common columns.
+    /// The names that the Lenses protocol uses for some of the columns in ``common``.
     static let metadata: [(name: String, column: TopicColumn)] = [
         ("_meta.offset", .offset), ("_meta.partition", .partition), ("_meta.timestamp", .timestamp),
         ("_meta.__keysize", .keySize), ("_meta.__valuesize", .valueSize),
@@ -72,7 +72,7 @@ enum ColumnValue {
     init(_ text: String) { self = .text(Array(text.utf8)[...]) }
 
     /// The hash for lookup indexes. Values that SQLite considers equal have the same hash, even if their types differ.
-    /// Nil for NULL, which equals nothing.
+    /// Nil for NULL, because NULL is not equal to any value.
     var hash: Int? {
         switch self {
         case .null: return nil

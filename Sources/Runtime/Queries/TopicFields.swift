@@ -17,7 +17,7 @@ struct TopicFields {
         case nothing
     }
 
-    /// Whether some messages were not searched. If so, any field name may exist.
+    /// Whether the search skipped some messages. If so, those messages may have fields that are not known here.
     var isCutOff = false
 
     private static let text = try? JSONView(parsing: Array("0".utf8))
@@ -59,8 +59,8 @@ struct TopicFields {
         }
         switch catalog.find(steps) {
         case .field(let path):
-            // The match may differ in case. Try the statement's exact spelling first, because messages outside the
-            // sample may use it.
+            // The field that was found may differ from the statement in upper and lower case. Try the statement's exact
+            // spelling first, because messages that were not searched may use that spelling.
             let written = FieldPath(
                 steps.map { step in
                     if case .likeMember(let key) = step { .member(key) } else { step }

@@ -10,14 +10,14 @@ final class TopicTable {
     private static let smallSample = 16
 
     let definition: TopicDefinition
-    /// The index of the topic in the query's figures.
+    /// The index of the topic in the query's statistics.
     let number: Int
     let source: QuerySource
     let guardian: QueryGuard
     let numbersPartitions: Bool
     private let memory: QueryMemory
     private let settings: QuerySettings
-    /// The user whose read permissions apply to each row; nil for users who may read all rows.
+    /// The user whose read permission is checked for each row; nil if the user may read all rows.
     let viewer: Principal?
     private(set) var columns: [Column] = []
     /// The kinds of values that SQLite received for each column.
@@ -78,7 +78,7 @@ final class TopicTable {
         base = try source.start(ofLast: count, definition.name, generation: definition.generation, guardian)
     }
 
-    /// Starts a new pass from `base` to `through`, and drops the lookup indexes.
+    /// Starts a new execution of the statement, over the messages from `base` to `through`. Drops the lookup indexes.
     func startPass(base: Cursor, through: UInt64) {
         self.base = base
         self.through = through
@@ -165,8 +165,9 @@ final class TopicTable {
 
     /// The `CREATE TABLE` statement that declares the columns to SQLite.
     ///
-    /// Each column has a type, so that SQLite can compare a number with a text that contains a number. A hidden column
-    /// without a type would be numeric, and the texts "007" and "7" would be equal (sqlite.org/datatype3.html, 3.1).
+    /// Each column is declared with a type, for two reasons. First, SQLite can then compare a number with a text that
+    /// contains a number. Second, SQLite would treat a hidden column without a type as numeric, and the texts "007" and
+    /// "7" would be equal in that column (sqlite.org/datatype3.html, 3.1).
     var declaration: String {
         "CREATE TABLE topic("
             + columns.map { column in
@@ -245,8 +246,8 @@ final class TopicTable {
 
     // MARK: Lookups
 
-    /// The lookup index of a column. It is built at the second lookup; the first lookup returns nil, and the caller
-    /// scans the topic.
+    /// Returns the lookup index of a column. The first call returns nil, and the caller must scan the topic instead.
+    /// The second call builds the index.
     func index(over column: Int) throws(QueryStop) -> LookupIndex? {
         if let index = indexes[column] { return index }
         lookups[column, default: 0] += 1

@@ -63,8 +63,8 @@ final class ScheduleRunner: Sendable {
 
     private func fire(_ firing: Scheduler.Firing) async {
         var outcome = await attempt(firing)
-        // Retry temporary failures for as long as a missed run may still be made up (`Scheduler.makeUp`). The message
-        // has an id, so it is published only once.
+        // After a temporary failure, retry until the run is too late (`Scheduler.makeUp`). The message has an id, so
+        // retries cannot publish it twice.
         while outcome.refusal?.isTemporary == true, firing.schedule.action.isMadeUpFor,
             engine.settings.clock().wall < firing.due + Scheduler.makeUp
         {
@@ -198,7 +198,7 @@ final class ScheduleRunner: Sendable {
 }
 
 extension Refusal {
-    /// Whether a retry may succeed without a change by the user.
+    /// Whether a retry may succeed even if the user changes nothing.
     fileprivate var isTemporary: Bool {
         switch self {
         case .notReplicated, .rateLimited, .connectionLimit, .draining, .unavailable, .internal: true
