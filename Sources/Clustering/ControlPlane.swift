@@ -2,24 +2,25 @@ import Model
 
 /// The cluster as one node sees it: its members, and what is replicated between them.
 ///
-/// The control thread owns the control plane. The control plane connects ``Membership`` and ``Replication``, which are
-/// independent of each other: it opens connections to members that come alive, and tells replication which members are
+/// The control thread owns the control plane. ``Membership`` and ``Replication`` are independent of each other, and the
+/// control plane links them. It opens connections to members that become alive, and tells replication which members are
 /// dead.
 package struct ControlPlane {
     package private(set) var membership: Membership
     package private(set) var replication: Replication
     private var membershipEffects: [MembershipEffect] = []
-    /// The cached `membership.nextDeadline`; nil if membership may have changed. It is needed after every frame.
+    /// A cache of `membership.nextDeadline`, because that value is needed after every frame. It is nil if membership
+    /// may have changed.
     private var membershipDeadline: MonotonicTime?
     /// The local sequence number of the newest record that removes a member; nil once that record is synced.
     private var unsyncedDeparture: UInt64?
-    /// When to apply the member removals that have been synced; nil if none are pending. It starts at zero, so that the
-    /// first tick applies the removals already in the registry.
+    /// When to apply the member removals that have been synced; nil if none are pending. The initial value is zero, so
+    /// that the first tick applies the removals that are stored from before the start.
     private var departuresAt: MonotonicTime? = .zero
     /// The version of the peer list that the event loops have; nil if the list must be resent.
     private var toldPeers: UInt64?
-    /// Whether this node is leaving at an operator's request. If so, it does not stop immediately when it sees its own
-    /// removal.
+    /// Whether this node is leaving at an operator's request. If so, the node keeps running for a while after it learns
+    /// that it was removed.
     private var isLeaving = false
     /// Whether another member has confirmed the removal of this node while it was leaving.
     package private(set) var isReleased = false
@@ -40,13 +41,13 @@ package struct ControlPlane {
         /// A node has answered a gossip hello.
         case met(NodeID, boot: Boot, at: HostPort)
         case packet([UInt8], from: NodeID, at: HostPort)
-        /// The bus has opened a session with a peer's process.
+        /// The bus (the TCP transport between nodes) has opened a session with a peer's process.
         case opened(NodeID, boot: Boot, version: UInt8)
         case frame([UInt8], from: NodeID, boot: Boot)
         case sequenced([Sequenced])
         case synced(through: UInt64)
         case chunk(JournalChunk, for: ReadPurpose)
-        /// The content of a ring buffer, which a peer has requested.
+        /// Messages that were read from a memory topic's ring buffer, because a peer has requested them.
         case ring(RingChunk, for: NodeID, boot: Boot)
         /// The log could not be read. The read is retried later.
         case unreadable(ReadPurpose)
@@ -66,8 +67,8 @@ package struct ControlPlane {
         case accepting(Bool)
         /// The node is shutting down normally. It remains a member.
         case stopping
-        /// The node is about to leave the cluster for good. From now on, it does not stop immediately when it sees its
-        /// own removal.
+        /// The node is about to leave the cluster for good. From now on, the node keeps running for a while after it
+        /// learns that it was removed.
         case leaving
         /// The node leaves the cluster and announces its departure.
         case left
@@ -85,7 +86,7 @@ package struct ControlPlane {
         }
     }
 
-    /// An action that the owner must perform. Actions are performed in order.
+    /// An action that the caller of the control plane must perform. Actions are performed in order.
     package enum Effect: Sendable {
         case gossip([UInt8], to: NodeID, boot: Boot, at: HostPort)
         case greet(HostPort)
@@ -113,9 +114,9 @@ package struct ControlPlane {
         return min(deadline, replication.nextDeadline(after: now))
     }
 
-    /// Whether there is a lane to any peer.
+    /// Whether there is a lane (a replication connection) to any peer.
     ///
-    /// This is mutating only to keep the compiler from copying the control plane out of its owner.
+    /// This method changes nothing. It is `mutating` only because the compiler would otherwise copy the control plane.
     package mutating func hasLanes() -> Bool { replication.hasLanes }
 
     /// All members including this node, sorted by id.
@@ -183,7 +184,8 @@ package struct ControlPlane {
         effects.append(.peers(replication.livingPeers))
     }
 
-    /// Reads the removed members from the registry, and reports them to membership and replication.
+    /// Reads the removed members from the registry (the replicated cluster metadata), and reports them to membership
+    /// and replication.
     private mutating func takeDepartures(in turn: inout ReplicationTurn) {
         guard let due = departuresAt, due <= turn.now else { return }
         departuresAt = nil
@@ -227,8 +229,8 @@ package struct ControlPlane {
             isNewUser: shift.isNewUser, departedUser: shift.departedUser)
     }
 
-    /// The subscriber counts that peers have announced, as events. An event loop needs them if it started after the
-    /// announcements.
+    /// The subscriber counts that peers have announced, as events. An event loop needs these events if it started after
+    /// the announcements arrived.
     package var peerSubscribers: [PresenceEvent] {
         replication.presence.peerEntries.filter { $0.key.scope.kind == .subscribers }.map { event(of: $0) }
     }

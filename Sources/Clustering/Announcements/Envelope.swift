@@ -2,7 +2,7 @@ import Model
 
 /// An encoded peer message, addressed from an event loop on this node to an event loop on another node.
 ///
-/// Peer messages are not stored. They are lost when one of the two processes ends.
+/// Peer messages are not stored. A message is lost if the sending process or the receiving process ends.
 package struct Envelope: Equatable, Sendable {
     package let node: NodeID
     /// The number of the receiving event loop.

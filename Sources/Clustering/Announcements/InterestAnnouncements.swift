@@ -4,9 +4,11 @@ import Model
 /// interest each peer has confirmed.
 package struct InterestAnnouncements {
     private var local = LocalInterest()
-    /// Changes that every reachable member must still confirm, ordered by version.
+    /// The changes of the subscribed filters that still wait for a confirmation from some reachable member. They are
+    /// ordered by version.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
-    /// The newest version of this node's interest that each peer has confirmed. It is kept when the peer restarts.
+    /// For each peer, the newest version of this node's interest (its subscribed filters) that the peer has confirmed.
+    /// The entry is kept when the peer restarts.
     private var forwarding: [NodeID: UInt64] = [:]
 
     /// The difference between an older version and the current one.
@@ -24,7 +26,7 @@ package struct InterestAnnouncements {
     /// The filters, sorted.
     package var filters: [TopicFilter] { local.filters }
 
-    /// Applies changes from event loops. Each change then waits for confirmation.
+    /// Applies the filter changes that event loops have reported. Each change then waits until the peers confirm it.
     ///
     /// - Returns: the difference to announce to peers; nil if there is none.
     package mutating func apply(_ changes: [InterestChange]) -> Difference? {
@@ -45,7 +47,8 @@ package struct InterestAnnouncements {
     /// Whether any change is still unconfirmed.
     package var hasUnconfirmed: Bool { !unconfirmed.isEmpty }
 
-    /// Records that a peer has confirmed this version of the interest, and now forwards the matching messages.
+    /// Records that a peer has confirmed this version of the subscribed filters. The peer now forwards the matching
+    /// messages.
     package mutating func confirmed(_ version: UInt64, by peer: NodeID) {
         forwarding[peer] = max(forwarding[peer] ?? 0, version)
     }
@@ -53,8 +56,8 @@ package struct InterestAnnouncements {
     /// Removes a peer that is no longer a member.
     package mutating func forget(_ peer: NodeID) { forwarding[peer] = nil }
 
-    /// Whether a peer has already confirmed this node's current interest in the topic. If so, any messages missing from
-    /// that peer are a real gap.
+    /// Whether a peer has confirmed that this node subscribes to the topic. From then on, the peer forwards every
+    /// message of the topic, so a message that does not arrive is a real gap.
     package func hasForwarded(_ topic: TopicName, by peer: NodeID) -> Bool {
         local.version(since: topic).map { $0 <= forwarding[peer] ?? 0 } ?? false
     }

@@ -37,7 +37,8 @@ struct LocalInterest {
         return (gained, lost)
     }
 
-    /// The version that added the oldest filter that matches the topic; nil if no filter matches.
+    /// The version since which the set has matched the topic; nil if no filter matches. If several filters match, the
+    /// oldest filter counts.
     func version(since topic: TopicName) -> UInt64? {
         since.matches(topic).map(\.value).min()
     }

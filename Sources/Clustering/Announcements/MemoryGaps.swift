@@ -2,8 +2,9 @@ import Model
 
 /// Finds missing messages of memory topics, and fetches them from the ring buffers of the nodes that published them.
 ///
-/// Records of memory topics have no positions in a journal, but their messages have offsets. There is a gap if a
-/// message does not follow the previous one, or if a high watermark is above the last offset on this node.
+/// Memory topics are not written to the log, so gaps are detected by message offsets. There is a gap if an offset is
+/// skipped, for example if 7 follows 5. There is also a gap if a peer announces a high watermark above the last offset
+/// that this node has.
 package struct MemoryGaps {
     private let settings: ReplicationSettings
     private var origins: [NodeID: OriginGaps] = [:]
@@ -19,7 +20,7 @@ package struct MemoryGaps {
     /// Notes that a partition has messages up to an offset, and buffers the record that revealed the gap. If there are
     /// too many gaps, the missing messages are reported as lost.
     ///
-    /// - Parameter run: the node's current origin. Partitions of other origins are ignored.
+    /// - Parameter run: the current process of the publishing node. Partitions of its other processes are ignored.
     /// - Returns: whether there is a gap to fetch.
     package mutating func note(
         _ memoryPartition: MemoryPartition, through offset: UInt64, _ record: Record? = nil, of run: Origin?,
@@ -44,7 +45,7 @@ package struct MemoryGaps {
             memoryPartition, deadline: now + settings.fetchTimeout)
     }
 
-    /// Reports messages as lost, because the origin's ring buffer no longer has them.
+    /// Reports messages as lost, because the ring buffer of the publishing node no longer has them.
     package func lost(
         _ memoryPartition: MemoryPartition, _ offsets: ClosedRange<UInt64>, of node: NodeID,
         in turn: inout ReplicationTurn
@@ -55,8 +56,8 @@ package struct MemoryGaps {
         turn.ledger.raise([HighWatermark(memoryPartition, offsets.upperBound)])
     }
 
-    /// Ends a fetch after the node has sent what it had. Passes buffered out-of-order records to the ledger if they are
-    /// now in sequence.
+    /// Ends a fetch after the other node has sent all the requested messages that it still has. Passes buffered
+    /// out-of-order records to the ledger if they are now in sequence.
     ///
     /// - Returns: whether the partition had a gap. If so, the next partition can be fetched.
     package mutating func fetched(_ memoryPartition: MemoryPartition, from node: NodeID, in turn: inout ReplicationTurn)
@@ -102,13 +103,17 @@ package struct MemoryGaps {
         return nil
     }
 
-    /// Allows a new fetch after the node's lane or process has changed. The answer to the previous fetch is lost.
+    /// Allows a new fetch after the node has restarted or the connection to it has changed. In both cases, the answer
+    /// to the previous fetch is lost.
     package mutating func restartFetch(from node: NodeID) { origins[node]?.requestedAt = nil }
 
-    /// Checks the gaps in a node's messages. Removes those that are filled. Abandons those that have timed out or that
-    /// the node can no longer fill. If the last fetch is unanswered for too long, moves on to the next partition.
+    /// Checks the gaps in the messages from one node:
     ///
-    /// - Parameter run: the node's current origin; nil if the node is unreachable.
+    /// - Removes the gaps that are filled.
+    /// - Abandons the gaps that have timed out, or that the node can no longer fill.
+    /// - Moves on to the next partition if the last fetch has been unanswered for too long.
+    ///
+    /// - Parameter run: the node's current process; nil if the node is unreachable.
     /// - Returns: how many gaps were abandoned.
     package mutating func advance(_ node: NodeID, run: Origin?, in turn: inout ReplicationTurn) -> Int {
         guard let queue = origins[node]?.queue else { return 0 }

@@ -10,8 +10,8 @@ struct OriginGaps {
     /// When the first partition was requested; nil if it has not been requested yet.
     var requestedAt: MonotonicTime?
 
-    /// The messages missing from a partition: those between this node's last offset and the high watermark, except the
-    /// records in `early`.
+    /// The messages that are missing from a partition. Their offsets are between this node's last offset and the high
+    /// watermark. The records in `early` are in that range too, but have already arrived.
     struct Gap {
         /// The last offset that is known to exist.
         var highWatermark: UInt64
@@ -35,7 +35,7 @@ struct OriginGaps {
         return true
     }
 
-    /// Buffers an out-of-order record if there is room. Otherwise it is fetched again later.
+    /// Buffers an out-of-order record if there is room. If there is no room, the record is fetched again later.
     mutating func keep(_ record: Record, at offset: UInt64, of memoryPartition: MemoryPartition, limit: Int) {
         let cost = RecordTail.cost(of: record)
         guard gaps[memoryPartition] != nil, earlyBytes + cost <= limit else { return }

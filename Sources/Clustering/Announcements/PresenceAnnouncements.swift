@@ -2,14 +2,14 @@ import Model
 
 /// Which clients are present and which are typing. Each node announces this for its own clients.
 ///
-/// A peer's announcements are kept as long as membership considers the peer alive.
+/// A peer's announcements are kept as long as the peer is considered alive.
 package struct PresenceAnnouncements {
     private let node: NodeID
     private var local = LocalPresence()
     private var peers: [NodeID: PeerPresence] = [:]
     private var users = UserCounts()
-    /// Pending confirmations for event loops, ordered by version. Each waits until all reachable members have received
-    /// that version of the announcements.
+    /// The event loops that wait for a confirmation, ordered by version. An event loop gets its confirmation when all
+    /// reachable members have received that version of the announcements.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
 
     /// - Parameter node: this node.
@@ -29,10 +29,10 @@ package struct PresenceAnnouncements {
         }
     }
 
-    /// The items that bring a peer up to date: the changes since version `told`, or the whole set if some of these
-    /// changes are no longer kept.
+    /// The items that bring a peer up to date. Normally, these are the changes since version `told`. If some of those
+    /// changes are no longer kept, the items contain the whole presence set instead.
     ///
-    /// - Parameter wireVersion: the version of the lane format that the peer supports.
+    /// - Parameter wireVersion: the version of the wire format that the peer supports.
     package func items(after told: UInt64, in wireVersion: UInt8) -> [LaneItem] {
         if told > 0, let changes = local.changes(after: told) {
             var base = told
@@ -74,7 +74,8 @@ package struct PresenceAnnouncements {
         return apply(following, of: peer)
     }
 
-    /// Receives a part of a peer's whole set. After the last part, the set replaces what this node had.
+    /// Receives one part of a peer's whole presence set. After the last part, the new set replaces this node's old
+    /// copy.
     package mutating func merge(
         _ entries: [(key: PresenceKey, entry: PresenceEntry)], version: UInt64, isFirst: Bool, isLast: Bool,
         from peer: NodeID
@@ -107,7 +108,8 @@ package struct PresenceAnnouncements {
     ) -> PresenceShift {
         var shift = PresenceShift(what: what, key: key, entry: entry, node: node, count: count(of: key.scope))
         guard key.scope.kind == .member else { return shift }
-        // Add before removing, so that a change of state does not look like a departure.
+        // Count the new entry before removing the old entry. Otherwise, a user who only changes state would appear to
+        // leave.
         if what != .left { shift.isNewUser = users.add(entry.user, to: key.scope.topic) }
         if let user = previous?.user, users.remove(user, from: key.scope.topic) { shift.departedUser = user }
         return shift
@@ -115,14 +117,14 @@ package struct PresenceAnnouncements {
 
     // MARK: All clients
 
-    /// The entries in a presence scope, across all nodes, unsorted.
+    /// The entries in a presence scope (a topic and a kind of presence), across all nodes, unsorted.
     package func entries(of scope: PresenceScope) -> [(node: NodeID, connection: String, entry: PresenceEntry)] {
         peers.reduce(local.set.entries(of: scope).map { (node, $0.key, $0.value) }) { found, peer in
             found + peer.value.set.entries(of: scope).map { (peer.key, $0.key, $0.value) }
         }
     }
 
-    /// The number of entries in a presence scope, across all nodes.
+    /// The number of entries in a presence scope (a topic and a kind of presence), across all nodes.
     package func count(of scope: PresenceScope) -> Int {
         peers.values.reduce(local.set.count(of: scope)) { $0 + $1.set.count(of: scope) }
     }
@@ -158,8 +160,11 @@ package struct PresenceShift: Sendable {
 }
 
 extension PresenceChange {
-    /// Adapts the change for a peer that uses this version of the lane format. An unsupported change becomes a removal
-    /// that has no effect. It cannot be omitted, because both nodes count changes to track the presence version.
+    /// Adapts the change for a peer that uses this version of the wire format.
+    ///
+    /// If that version does not support the change, the result is a placeholder: a removal that has no effect. Simply
+    /// omitting the change would not work. Both nodes count the changes to get the presence version, and their counts
+    /// would differ.
     fileprivate func readable(in version: UInt8) -> PresenceChange {
         guard key.scope.kind.needs > version else { return self }
         return .remove(PresenceKey(.typing, in: key.scope.topic, connection: ""))

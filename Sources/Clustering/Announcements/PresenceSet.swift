@@ -5,7 +5,7 @@ struct PresenceSet: Equatable {
     private var scopes: [PresenceScope: [String: PresenceEntry]] = [:]
     private(set) var count = 0
 
-    /// Applies a change. Returns its effect and the entry concerned; nil if nothing changed.
+    /// Applies a change. Returns its effect and the affected entry; nil if nothing changed.
     mutating func apply(_ change: PresenceChange) -> (what: PresenceEvent.What, entry: PresenceEntry)? {
         let key = change.key
         switch change {
@@ -81,7 +81,7 @@ struct PeerPresence {
     /// The parts received so far during a transfer of the whole set.
     private var coming: PresenceSet?
 
-    /// The maximum number of entries of a peer. Further ones are ignored.
+    /// The maximum number of presence entries that are kept for one peer. Further entries are ignored.
     static let entryLimit = 524_288
 
     /// Accepts changes since version `base`, which the caller must then apply. Returns nil if this node's copy is not

@@ -17,8 +17,8 @@ package struct SubscriberCounts {
 
     /// Stores a peer's subscriber counts, replacing the previous ones.
     ///
-    /// A long list arrives in parts. A part that contains a count of 0 continues the list, so it is merged instead. At
-    /// most ``LaneItem/maximumSubscribedTopics`` counts are kept.
+    /// A long list arrives in parts. A count of 0 marks a part as a continuation. The counts in a continuation are
+    /// merged into the stored list and do not replace it. At most ``LaneItem/maximumSubscribedTopics`` counts are kept.
     package mutating func merge(_ counts: [TopicName: UInt64], from peer: NodeID) {
         let counted = counts.filter { $0.value > 0 }
         let isContinued = counted.count < counts.count

@@ -19,7 +19,7 @@ package struct GossipPacket: Equatable, Sendable {
     package struct Sender: Equatable, Sendable {
         package let run: Run
         package let incarnation: UInt64
-        /// `alive`, `away` or `left`.
+        /// The sender's state: `alive`, `away` or `left`.
         package let state: MemberState
     }
 
@@ -37,7 +37,7 @@ package struct GossipPacket: Equatable, Sendable {
         case gossip
         /// The sender's member list or a part of it. If `wantsReply`, the receiver answers with its own list.
         case sync(wantsReply: Bool)
-        /// Tells a process that it must not use its node id, because `owner` has this id.
+        /// Tells a process that it must not use its node id, because the process `owner` already uses that id.
         case refused(Run, owner: Run)
         /// Tells a process that its node was removed from the cluster.
         case removed(Run)
@@ -49,17 +49,19 @@ package struct GossipPacket: Equatable, Sendable {
     package static let maximumBytes = 1_200
     /// The maximum number of reserved bytes in a packet.
     package static let maximumReservedBytes = 520
-    /// The highest valid incarnation. A packet with a higher one is malformed.
+    /// The highest valid incarnation number. A packet with a higher number is malformed.
     package static let maximumIncarnation: UInt64 = 1 << 48
 }
 
 /// A member record as it is sent to others.
 package struct MemberUpdate: Equatable, Sendable {
     package var member: Member
-    /// The members that suspect this one, if its state is `suspect`. At most ``maximumAccusers``.
+    /// The members that suspect that this member has failed. Used only in the state `suspect`. The list has at most
+    /// ``maximumAccusers`` entries.
     package var accusers: [NodeID] = []
 
-    /// The maximum number of accusers to send. Additional accusers would not make a suspicion time out sooner.
+    /// The maximum number of accusers (members that suspect another member) in an update. More accusers would not
+    /// shorten the timeout of the suspicion.
     package static let maximumAccusers = 4
 }
 

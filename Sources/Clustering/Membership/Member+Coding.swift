@@ -1,7 +1,7 @@
 import Model
 
 extension MemberUpdate {
-    /// Encodes the record, and the accusers if the member is suspect.
+    /// Encodes the member record. For a suspected member, also encodes which members suspect it.
     func write(to writer: inout ByteWriter) {
         member.write(to: &writer)
         guard member.state == .suspect else { return }
@@ -55,7 +55,7 @@ extension Member {
 }
 
 extension ByteWriter {
-    /// Writes the start time of a process (8 bytes) and its boot (16 bytes).
+    /// Writes the start time of a process (8 bytes) and its random boot id (16 bytes).
     mutating func run(_ run: Run) {
         u64(run.epochMilliseconds)
         u64(run.boot.high)

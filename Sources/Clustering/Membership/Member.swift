@@ -2,7 +2,8 @@ import Model
 
 /// What this node knows about a member of the cluster. The node also keeps such a record for itself.
 ///
-/// Within one ``Run``, only `incarnation` and `state` change. An encoded record is at most ``maximumBytes`` long.
+/// During the life of one process (a ``Run``), only `incarnation` and `state` change. An encoded record is at most
+/// ``maximumBytes`` long.
 package struct Member: Hashable, Sendable {
     /// The permanent identity of the node.
     package let id: NodeID
@@ -10,17 +11,18 @@ package struct Member: Hashable, Sendable {
     package let name: String
     /// The process that the record describes.
     package let run: Run
-    /// How many times the process has refuted false reports about itself. Starts at 0.
+    /// How many times the process has refuted a false report about itself, such as a suspicion that it has failed.
+    /// Starts at 0.
     package internal(set) var incarnation: UInt64
     /// The state of the process, as far as this node knows.
     package internal(set) var state: MemberState
     /// The address for gossip (UDP).
     package let gossip: HostPort
-    /// The address of the bus (TCP).
+    /// The address for replication between nodes (TCP).
     package let bus: HostPort
     /// The addresses for clients. At most ``maximumFronts``.
     package let fronts: [HostPort]
-    /// The highest version of the bus's wire format that the process supports.
+    /// The highest version of the wire format between nodes that the process supports.
     package let wireVersion: UInt8
 
     /// Identifies the process. Encryption keys are bound to it.
@@ -49,10 +51,11 @@ package struct Member: Hashable, Sendable {
 
 /// One process of a node, identified by its start time and its random boot id.
 ///
-/// Runs of a node are ordered by start time. Ties are broken by boot. The record of a restarted process therefore
-/// replaces the old record, even though its incarnation starts again at 0.
+/// Runs of a node are ordered by start time. If the start times are equal, the boot id decides. The record of a
+/// restarted process therefore replaces the old record, even though its incarnation starts again at 0.
 package struct Run: Hashable, Comparable, Sendable {
-    /// When the process started, in milliseconds since 1970. Always later than the node's previous run.
+    /// When the process started, in milliseconds since 1970. Always later than the start of the node's previous
+    /// process.
     package let epochMilliseconds: UInt64
     /// The random id of the process.
     package let boot: Boot
@@ -69,7 +72,7 @@ package struct Run: Hashable, Comparable, Sendable {
     }
 }
 
-/// The order of the records of one node: by run, then by incarnation, then by state.
+/// The order of the records of one node: by process (``Run``), then by incarnation, then by state.
 struct Precedence: Hashable, Comparable, Sendable {
     let run: Run
     let incarnation: UInt64
@@ -80,7 +83,8 @@ struct Precedence: Hashable, Comparable, Sendable {
     }
 }
 
-/// The state of a member. If two records have the same run and incarnation, the higher raw value wins.
+/// The state of a member. If two records have the same process and incarnation, the state with the higher raw value
+/// wins.
 package enum MemberState: UInt8, CaseIterable, Sendable {
     /// The member answers, or nobody has reported otherwise.
     case alive = 0
@@ -104,9 +108,9 @@ package struct LocalMember: Sendable {
 
     /// Creates the record of the running process.
     ///
-    /// - Throws: ``FormatError/invalid(_:)`` with the name of the field that exceeds its limit
-    ///   (``Member/maximumNameBytes``, ``Member/maximumHostBytes``, ``Member/maximumFronts``, ``Member/maximumBytes``),
-    ///   or of an address with port 0.
+    /// - Throws: ``FormatError/invalid(_:)`` if a field exceeds its limit, or if an address has port 0. The error names
+    ///   the field. The limits are ``Member/maximumNameBytes``, ``Member/maximumHostBytes``, ``Member/maximumFronts``
+    ///   and ``Member/maximumBytes``.
     package init(
         id: NodeID, name: String, boot: Boot, epochMilliseconds: UInt64,
         gossip: HostPort, bus: HostPort, fronts: [HostPort], wireVersion: UInt8

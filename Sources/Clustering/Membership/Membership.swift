@@ -2,8 +2,8 @@ import Model
 
 /// Tracks which nodes are in the cluster and which of them answer, using SWIM with Lifeguard.
 ///
-/// A pure core without I/O. The owner passes in the time, packets and sessions, and performs the returned effects. It
-/// must call ``advance(to:into:)`` no later than ``nextDeadline``.
+/// This is a state machine without I/O. The caller passes in the time, packets and sessions, and performs the returned
+/// effects. The caller must call ``advance(to:into:)`` no later than ``nextDeadline``.
 ///
 /// Each component has one responsibility and keeps its state private. This type passes packets and times to the
 /// components, and turns their results into effects.
@@ -28,10 +28,11 @@ package struct Membership: Sendable {
     private var sync: PeriodicTask
     /// Sends hellos to members that are `dead` or `away`.
     private var reconnect: PeriodicTask
-    /// Whether membership has ended, because another process owns this node's id or an operator removed the node.
+    /// Whether this process has stopped taking part in the cluster. That happens if another process owns this node's
+    /// id, or if an operator removed the node.
     private var hasEnded = false
-    /// Nodes that an operator removed, according to the registry. Their processes are notified of the removal and
-    /// otherwise ignored.
+    /// Nodes that an operator removed, according to the replicated metadata. This node tells their processes about the
+    /// removal, and ignores them otherwise.
     private var removed: Set<NodeID> = []
 
     /// Starts without other members.
@@ -77,7 +78,8 @@ package struct Membership: Sendable {
         seeds.answered(hostPort, by: node)
         let address = ProcessAddress(node: node, boot: boot, hostPort: hostPort)
         if node == local.id {
-            // This is another process with the same id. Its answer shows which of the two started first.
+            // If another process has this node's id, ping it. The answer shows which of the two processes started
+            // first.
             if boot != local.boot { send(.ping(pingNumbers.next()), to: address, into: &effects) }
             return
         }
@@ -123,8 +125,8 @@ package struct Membership: Sendable {
         if !isolation.isEmpty { effects.append(.isolated(isolation)) }
     }
 
-    /// Detects that this process was stalled. Answers may be waiting unread, so timers are postponed past the stall,
-    /// and later probes get more time.
+    /// Detects that this process was stalled (paused). Answers may have arrived during the stall and still be unread.
+    /// To avoid false timeouts, this method postpones the timers and gives later probes more time.
     private mutating func allowForStall(at now: MonotonicTime) {
         let stall = now - nextTimeout
         guard stall > settings.stallTolerance else { return }
@@ -145,7 +147,8 @@ package struct Membership: Sendable {
         sendList(wantsReply: true, to: member.address, into: &effects)
     }
 
-    /// Greets some random members that are dead or away, in case they were only unreachable.
+    /// Sends a hello to a few random members that are `dead` or `away`. They may still be running, and the network may
+    /// have recovered.
     private mutating func greetAbsentMembers(at now: MonotonicTime, into effects: inout [MembershipEffect]) {
         guard reconnect.startIfDue(at: now) else { return }
         let absent = view.others.members.filter { $0.state == .dead || $0.state == .away }
@@ -217,13 +220,14 @@ package struct Membership: Sendable {
         guard !hasEnded else { return }
         answer(decoded, from: sender, at: now, into: &effects)
         if case .sync = decoded.body { return }
-        // If the sender is still unknown, exchange member lists to get its record. Packets that are member lists do not
-        // need this, because every list starts with the sender's record.
+        // If the sender is still unknown, exchange member lists to get its record. Skip the exchange if this packet is
+        // itself a member list, because every list starts with the sender's record.
         if view.others[node]?.run != decoded.sender.run { sendList(wantsReply: true, to: sender, into: &effects) }
     }
 
-    /// Returns whether to process a packet further. If another process holds the sender's node id, refuses the sender
-    /// or starts a challenge. Also handles notices that this process was refused or removed.
+    /// Returns whether to process a packet further. If another process holds the sender's node id, this node either
+    /// refuses the sender or checks whether that other process is still alive. Also handles notices that this process
+    /// was refused or removed.
     private mutating func accepts(
         _ packet: GossipPacket, from sender: ProcessAddress, at now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -239,7 +243,8 @@ package struct Membership: Sendable {
         default: break
         }
         if sender.node == local.id {
-            // Either a seed is this node's own address, or another process has the same id.
+            // The sender has this node's id. Either this node has contacted itself through a seed address, or another
+            // process uses the same id.
             if run < local.run { yield(to: run, into: &effects) }
             if run > local.run { refuse(run, owner: local.run, at: sender, into: &effects) }
             return false
@@ -304,16 +309,16 @@ package struct Membership: Sendable {
             merge(update, from: node, isList: isList, at: now, into: &effects)
         }
         guard !hasEnded, let known = view.others[node], known.run == packet.sender.run else { return }
-        // The packet header contains the sender's own state. This ends most suspicions.
+        // Apply the state that the sender reports for itself in the packet header. Most suspicions end this way.
         let reported = known.with(incarnation: packet.sender.incarnation, state: packet.sender.state)
         merge(reported, at: now, into: &effects)
     }
 
     /// Merges what `sender` reports about a member.
     ///
-    /// If the report is part of a member list (`isList`), a death counts only as a suspicion. After a network
-    /// partition, each side lists the members of the other side as dead, and those members need time to refute the
-    /// claim.
+    /// If the report is part of a member list (`isList`), a member that is reported as dead is only marked as suspect.
+    /// The reason is that after a network partition, each side lists the members of the other side as dead. Those
+    /// members need time to show that they are alive.
     private mutating func merge(
         _ update: MemberUpdate, from sender: NodeID, isList: Bool, at now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -328,7 +333,7 @@ package struct Membership: Sendable {
             accusers = [sender]
         }
         merge(claim, accusers: accusers, at: now, into: &effects)
-        // Greet a process that another member has reported, so that a session exists before the first ping.
+        // Send a hello to a process that another member has reported, so that a session exists before the first ping.
         let isNews = known?.run != claim.run || known?.state.isLiving != true
         if isNews, claim.state.isLiving, sender != claim.id, view.others[claim.id] == claim {
             effects.append(.greet(claim.gossip))
@@ -351,8 +356,8 @@ package struct Membership: Sendable {
         }
     }
 
-    /// Handles a report about this node, and refutes it if it is false. Ends membership if the report shows that a
-    /// newer process owns this node's id, or that this node was removed.
+    /// Handles a report about this node, and refutes the report if it is false. This process stops taking part in the
+    /// cluster if a newer process owns its node id, or if the node was removed.
     private mutating func refute(_ claim: Member, into effects: inout [MembershipEffect]) {
         if claim.run > local.run { return yield(to: claim.run, into: &effects) }
         if claim.run < local.run { return view.resendLocal() }
@@ -366,7 +371,7 @@ package struct Membership: Sendable {
     // MARK: Conflicts
 
     /// Starts pinging the process that holds a node id (the incumbent), because a newcomer claims the same id. Does
-    /// nothing if a challenge is already running.
+    /// nothing if such a check is already running.
     private mutating func challenge(
         _ incumbent: Member, by newcomer: Run, at address: ProcessAddress, now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -377,7 +382,8 @@ package struct Membership: Sendable {
         advanceChallenges(to: now, into: &effects)
     }
 
-    /// Pings each challenged process again. If a process has missed all its pings, the newcomer gets its node id.
+    /// Sends the next ping to each process whose node id is claimed by a newcomer. If the process has missed all its
+    /// pings, the newcomer gets the id.
     private mutating func advanceChallenges(to now: MonotonicTime, into effects: inout [MembershipEffect]) {
         for step in challenges.advance(to: now, members: view.others) {
             switch step {
@@ -431,8 +437,8 @@ package struct Membership: Sendable {
         sendChanges(at: now, into: &effects)
     }
 
-    /// Sets the state of `nodes` to `left`, because the registry lists them as removed. Later gossip about them is
-    /// ignored.
+    /// Sets the state of `nodes` to `left`, because the replicated metadata lists them as removed. Later gossip about
+    /// them is ignored.
     package mutating func remove(_ nodes: Set<NodeID>, at now: MonotonicTime, into effects: inout [MembershipEffect]) {
         let news = nodes.subtracting(removed).sorted()
         removed.formUnion(news)
@@ -447,7 +453,7 @@ package struct Membership: Sendable {
         }
     }
 
-    /// Ends membership, because an operator removed this node.
+    /// Stops taking part in the cluster, because an operator removed this node.
     private mutating func endAsRemoved(into effects: inout [MembershipEffect]) {
         hasEnded = true
         effects.append(.removed)

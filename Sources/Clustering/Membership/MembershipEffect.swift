@@ -1,9 +1,10 @@
 import Model
 
-/// What the owner of a ``Membership`` must do, in this order.
+/// The actions that the caller of ``Membership`` must perform. They are performed in order.
 package enum MembershipEffect: Equatable, Sendable {
     /// Encrypt the packet and send it to this process of the node. Packets may be lost, duplicated or reordered, but
-    /// not forged. If there is no session with this process, greet the address first; the packet may then be dropped.
+    /// not forged. If there is no session with this process, send a hello to the address first. In that case, the
+    /// caller may drop the packet.
     case send([UInt8], to: NodeID, boot: Boot, at: HostPort)
     /// Send one hello to the address. When it is answered, call ``Membership/greeted(_:boot:at:at:into:)``, even if
     /// there was a session before.
@@ -12,11 +13,11 @@ package enum MembershipEffect: Equatable, Sendable {
     case changed(Member, from: MemberState?)
     /// This node was told to join these addresses, but none of them has ever answered.
     case isolated([HostPort])
-    /// Another process owns this node's id, so this process must exit. Membership has ended. The next run of this node
-    /// must have a later start time than the other process.
+    /// Another process owns this node's id, so this process must exit. It no longer takes part in the cluster. When
+    /// this node starts again, its start time must be later than that of the other process.
     case conflict(NodeID, with: Run)
-    /// An operator removed this node from the cluster. It must stop and start again as a new node. Membership has
-    /// ended.
+    /// An operator removed this node from the cluster. The node no longer takes part in the cluster. It must stop, and
+    /// then start again as a new node.
     case removed
     /// A packet from an authenticated peer could not be decoded. It was ignored.
     case malformed(FormatError, from: NodeID)
@@ -35,9 +36,10 @@ package struct MembershipCounters: Equatable, Sendable {
     package internal(set) var probes: UInt64 = 0
     /// Probes that were not answered in time.
     package internal(set) var probesFailed: UInt64 = 0
-    /// Suspicions that started on this node, after its own probes or reports from others.
+    /// How often this node began to suspect a member, because its own probe failed or another member reported a
+    /// suspicion.
     package internal(set) var suspicions: UInt64 = 0
-    /// Suspicions that timed out on this node, so that it declared the member dead.
+    /// How often this node declared a member dead, because a suspicion timed out.
     package internal(set) var deathsDeclared: UInt64 = 0
     /// How often this node refuted a false report about itself.
     package internal(set) var refutations: UInt64 = 0

@@ -1,13 +1,14 @@
 /// Intervals and limits of membership. The defaults were chosen by simulation, for 3 to 7 nodes on one network.
 ///
 /// In the simulation with 1 ms of delay, all survivors know of a crash after 1.7 s (median) or 2.4 s (99th percentile).
-/// Neither 10 % packet loss nor a process that stalls for 1.5 s leads to a false death. With a `suspicionMultiplier` of
-/// 3, the 99th percentile is 2.1 s, but a stall of 1.5 s does lead to a false death.
+/// No running node is wrongly declared dead, even with 10 % packet loss or when its process stalls for 1.5 s. With a
+/// `suspicionMultiplier` of 3, the 99th percentile is 2.1 s, but a node that stalls for 1.5 s is wrongly declared dead.
 package struct MembershipSettings: Sendable {
-    /// How often a member is probed, before the local health multiplier is applied. A whole probe, including relays,
-    /// must end within this time.
+    /// The interval between probes. It is stretched while this node appears to be slow itself (Lifeguard's local health
+    /// multiplier). A whole probe, including indirect pings, must end within this time.
     package var probeInterval: Duration = .milliseconds(300)
-    /// How long to wait for an answer to a direct ping before relays are asked. Must exceed the usual round-trip time.
+    /// How long to wait for an answer to a direct ping before other members are asked to ping the target. Must exceed
+    /// the usual round-trip time.
     package var probeTimeout: Duration = .milliseconds(100)
     /// How many members are asked to ping a member that did not answer (SWIM §4.1: k).
     package var relays = 3
@@ -27,9 +28,10 @@ package struct MembershipSettings: Sendable {
     package var gossipFanOut = 3
     /// How often the whole member list is exchanged with one random member.
     package var syncInterval: Duration = .seconds(30)
-    /// How often random dead or away members are greeted, so that the cluster heals after a network partition.
+    /// How often this node sends hellos to random members that are `dead` or `away`. This lets the cluster heal after a
+    /// network partition.
     package var reconnectInterval: Duration = .seconds(1)
-    /// How many dead or away members are greeted in each reconnect interval.
+    /// How many `dead` or `away` members get a hello in each reconnect interval.
     package var reconnectFanOut = 3
     /// The initial backoff between hellos to an unresponsive seed. It doubles after each attempt.
     package var greetInterval: Duration = .milliseconds(200)
@@ -37,9 +39,10 @@ package struct MembershipSettings: Sendable {
     package var greetIntervalMaximum: Duration = .seconds(5)
     /// The maximum backoff between hellos to a seed while this node knows no other living member.
     package var lonelyGreetIntervalMaximum: Duration = .seconds(1)
-    /// How often a process is pinged after another one has claimed its node id.
+    /// How often a process is pinged after a second process has claimed the same node id.
     package var challengeInterval: Duration = .milliseconds(100)
-    /// How many pings a process must miss before it loses its node id to a newer process that claims the id.
+    /// How many pings a process must miss before it loses its node id. This applies when a newer process claims the
+    /// same id.
     package var challengePings = 6
     /// How long to wait for an answer from any seed before operators are warned. The warning repeats every
     /// ``isolationReportInterval``.
@@ -51,7 +54,8 @@ package struct MembershipSettings: Sendable {
     /// If a wakeup is late by more than this duration, the process counts as stalled. Its timers are then postponed
     /// rather than fired.
     package var stallTolerance: Duration = .milliseconds(250)
-    /// The maximum number of members, including those that have left. Further members are counted and ignored.
+    /// The maximum number of members, including those that have left. Further members are ignored, and a counter
+    /// records how many.
     package var maximumMembers = 1_024
 
     package init() {}

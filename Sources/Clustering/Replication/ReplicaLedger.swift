@@ -1,12 +1,12 @@
 import Model
 
-/// What replication can ask the node's sequencer to do.
+/// The operations that replication needs from the sequencer, which puts all records of this node into one order.
 package protocol ReplicaLedger: AnyObject {
-    /// This node's current origin.
+    /// This node's id and current epoch, which identify it as the writer of its records.
     var origin: Origin { get }
 
-    /// Sequences records from peers in this order. Returns whether each record was accepted, and the last local
-    /// sequence number.
+    /// Passes records from peers to the sequencer, in the given order. Returns whether each record was accepted, and
+    /// the last local sequence number.
     ///
     /// - Parameter isSyncDeferred: whether the sync can be delayed, because no publisher is waiting for it.
     func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64)
@@ -15,8 +15,8 @@ package protocol ReplicaLedger: AnyObject {
     /// `run`.
     func skip(_ run: AbsentRun) -> Bool
 
-    /// Sets the last known offsets of peers' partitions in memory topics. Earlier messages that are missing count as
-    /// lost.
+    /// Advances this node's last offsets in the partitions of memory topics that peers write to. Messages up to these
+    /// offsets that have not arrived count as lost.
     func raise(_ highWatermarks: [HighWatermark])
 
     /// The time on this node's clock.
@@ -25,14 +25,15 @@ package protocol ReplicaLedger: AnyObject {
     /// Reports the current time on a peer's clock.
     func learn(_ clock: WallTime, of peer: NodeID)
 
-    /// The last sequenced position of every journal, synced or not.
+    /// The last position that this node has accepted in every journal, including positions that are not synced yet. A
+    /// journal holds the records that one process wrote for one group of topics.
     var vector: VersionVector { get }
 
-    /// The current registry.
+    /// The current registry: the replicated metadata of the cluster.
     var registry: Registry { get }
 
-    /// The last accepted offset of a partition in a memory topic; nil if this node does not know the partition's
-    /// generation of the topic.
+    /// The last accepted offset of a partition in a memory topic. Returns nil if this node does not know the
+    /// partition's generation of the topic. A topic gets a new generation each time it is created.
     func highWatermark(of memoryPartition: MemoryPartition) -> UInt64?
 
     /// The last offsets of this node's own partitions in the memory topics that match one of the filters.
@@ -40,7 +41,7 @@ package protocol ReplicaLedger: AnyObject {
 }
 
 extension ReplicaLedger {
-    /// Sequences records from peers, which are then synced at once.
+    /// Passes records from peers to the sequencer. The records are then synced without delay.
     package func admit(_ records: [Record]) -> (taken: [Bool], sequence: UInt64) {
         admit(records, isSyncDeferred: false)
     }

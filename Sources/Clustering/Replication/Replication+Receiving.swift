@@ -34,8 +34,8 @@ extension Replication {
     /// Processes the items of a frame in order.
     ///
     /// - Returns: what must be synced before the frame is durable. `sequence` is the last local sequence number of the
-    ///   frame's records, or 0 if it has none. `early` holds, for each slot, the last position of the peer's own
-    ///   records that were refused as out of order.
+    ///   frame's records, or 0 if it has none. `early` describes the peer's own records that were refused as out of
+    ///   order. It holds the last refused position in each slot (hash bucket of topics).
     @discardableResult
     private mutating func applyItems(
         _ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn
@@ -67,11 +67,13 @@ extension Replication {
         return (sequence, early)
     }
 
-    /// Updates pulls and fetches after records have arrived, and handles the records that the ledger refused.
+    /// Records the progress of pulls and fetches after records have arrived. Also handles records that were refused.
     ///
-    /// If earlier records of the peer's own journals are missing, the peer's push to this node restarts.
+    /// A record that the peer wrote itself is refused if earlier records are missing. The peer must then restart its
+    /// push to this node.
     ///
-    /// - Returns: the last refused position in each journal of the peer's current epoch.
+    /// - Returns: for the records of the peer's current process, the last refused position in each slot (hash bucket of
+    ///   topics).
     private mutating func note(
         _ records: [Record], _ taken: [Bool], on index: LaneIndex, in turn: inout ReplicationTurn
     ) -> [Slot: UInt64] {
@@ -152,8 +154,8 @@ extension Replication {
         case .lost(let memoryPartition, let offsets): gaps.lost(memoryPartition, offsets, of: peer, in: &turn)
         case .fetched(let memoryPartition):
             if gaps.fetched(memoryPartition, from: peer, in: &turn) { fetchNext(from: peer, in: &turn) }
-        // Ignore peers that membership does not consider alive. Their death would never be reported, so their clients
-        // would appear present forever.
+        // Ignore presence from a peer that is not considered alive. No later event would report that peer as dead, so
+        // its clients would appear present forever.
         case .presence(let base, let changes):
             if living.contains(peer) { report(presence.merge(changes, base: base, from: peer), in: &turn) }
         case .presenceSet(let version, let isFirst, let isLast, let entries):
@@ -168,7 +170,8 @@ extension Replication {
         }
     }
 
-    /// Sends this node's clock reading, so that it reaches the peer before any records timestamped by this clock.
+    /// Sends this node's clock reading, so that the peer gets the reading before any record with a timestamp from this
+    /// clock.
     private mutating func sendClock(on index: LaneIndex, in turn: inout ReplicationTurn) {
         guard lanes[index].version >= WireVersions.clocks,
             lanes[index].acceptsItems(settings)
@@ -188,10 +191,13 @@ extension Replication {
         fetchNext(from: lanes[index].peer, in: &turn)
     }
 
-    /// Processes the high watermarks of topics that a peer has just started forwarding.
+    /// Processes the high watermarks that a peer sends when it confirms this node's subscribed filters.
     ///
-    /// If the peer was already forwarding a topic, any earlier messages that this node lacks are a gap. Otherwise, they
-    /// predate the first subscriber, and this node does not need them.
+    /// This node may lack messages below a watermark. There are two cases:
+    ///
+    /// - The peer was already forwarding the topic. The missing messages are a gap, and this node requests them.
+    /// - The peer has only now started to forward the topic. The messages are older than the first subscription on this
+    ///   node, so they are not needed.
     private mutating func applyHighWatermarks(
         _ marks: [HighWatermark], on index: LaneIndex, in turn: inout ReplicationTurn
     ) {
@@ -206,7 +212,8 @@ extension Replication {
         turn.ledger.raise(fresh)
     }
 
-    /// Requests the next partition with missing messages from its origin, one at a time.
+    /// Requests the missing messages of the next partition from the peer that published them. Only one partition is
+    /// requested at a time.
     mutating func fetchNext(from peer: NodeID, in turn: inout ReplicationTurn) {
         guard let index = index(of: peer), lanes[index].isReachable,
             lanes[index].acceptsItems(settings),
@@ -216,8 +223,8 @@ extension Replication {
         lanes[index].append(.fetch(fetch.memoryPartition, after: fetch.after))
     }
 
-    /// Applies a change of a peer's interest. Replies with the last offsets of the topics that this node now starts
-    /// forwarding to the peer.
+    /// Applies a change of a peer's interest (its subscribed filters). Replies with the last offsets of the topics that
+    /// this node now starts forwarding to the peer.
     private mutating func applyInterest(
         base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter], on index: LaneIndex,
         ledger: any ReplicaLedger

@@ -2,15 +2,16 @@ import Model
 
 // Requests missing records from peers when no peer pushes them to this node.
 extension Replication {
-    /// A hash of the last synced positions in journals whose origin is not pushing to this node. If two nodes' hashes
-    /// differ, they exchange vectors to find out which records to pull.
+    /// A hash of the last synced positions, for those records whose writer is not pushing to this node. If the hashes
+    /// of two nodes differ, the nodes exchange their positions to find out which records to pull.
     func digest(at now: MonotonicTime) -> UInt64 {
         let hashes = syncedRecords.vector.digest { !isPushed($0, at: now) }
         return hashes.reduce(0) { ($0 &* 31) &+ $1 }
     }
 
-    /// Whether an origin's records arrive without being pulled. This is true for this process, and for the current
-    /// process of any reachable peer that was heard from recently.
+    /// Whether the records of an origin (the process that wrote them) arrive without being pulled. That is true for
+    /// this process. It is also true for the current process of a peer that is reachable and has sent something
+    /// recently.
     private func isPushed(_ origin: Origin, at now: MonotonicTime) -> Bool {
         if origin == own { return true }
         guard let index = index(of: origin.node) else { return false }
@@ -18,7 +19,8 @@ extension Replication {
         return lane.epoch == origin.epoch && lane.isReachable && now - lane.lastHeard < settings.stallInterval
     }
 
-    /// Pulls all records that a reachable peer has and this node lacks. Each origin is pulled from one peer at a time.
+    /// Pulls all records that a reachable peer has and this node lacks. The records of one origin (the process that
+    /// wrote them) are pulled from one peer at a time.
     mutating func pullRecords(in turn: inout ReplicationTurn) {
         var held: VersionVector?
         // Start with a different peer each time. Otherwise, a peer that sends nothing could get every pull, and the
@@ -73,18 +75,19 @@ extension Replication {
 
     private func restore(_ records: [Record], in turn: inout ReplicationTurn) {
         turn.effects.append(.repair(records))
-        // The sequencer ignores positions that it has already seen. Clear the positions of system records, so that it
-        // merges them into the registry as it would a snapshot.
+        // Recovered metadata records must also reach the registry, but the sequencer ignores positions that it has
+        // already seen. So set their positions to 0. The sequencer then merges them like the records of a snapshot.
         let retold = records.filter { $0.slot == .system }.map {
             Record(origin: $0.origin, slot: .system, position: 0, time: $0.time, seen: 0, body: $0.body)
         }
-        // Pass on recovered rows too, so that the next write to each row builds on its newest version.
+        // Also pass recovered table rows to the sequencer, so that the next write to a row builds on the row's newest
+        // version.
         let rows = records.filter { $0.message?.key != nil }
         if !(retold + rows).isEmpty { _ = turn.ledger.admit(retold + rows) }
     }
 
-    /// All other nodes that may have records: the members, and the origins of all known records. The registry alone is
-    /// not enough, because its own records may be among the lost ones.
+    /// All other nodes that may have records: the cluster members, and the nodes that wrote any known record. The
+    /// member list alone is not enough. It is stored in the log too, and may be part of what was lost.
     private func possibleHolders(_ ledger: any ReplicaLedger) -> [NodeID] {
         let registry = ledger.registry
         var holders = Set(registry.members.keys).union(ledger.vector.entries.map(\.origin.node))

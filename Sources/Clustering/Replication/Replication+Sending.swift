@@ -1,7 +1,8 @@
 import Model
 
 extension Replication {
-    /// Sends what is queued on every lane, then the remaining acknowledgements. Then counts the replicas again.
+    /// Sends what is queued for each peer, and then the remaining acknowledgements. Finally, updates which records
+    /// count as replicated.
     mutating func flush(in turn: inout ReplicationTurn) {
         for index in lanes.indices {
             let wasOutdated = lanes[index].push.isOutdated
@@ -17,7 +18,7 @@ extension Replication {
         countReplicas(in: &turn)
     }
 
-    /// Performs the periodic tasks of a lane.
+    /// Performs the periodic tasks of a lane (the connection to one peer).
     ///
     /// - Parameter digest: the hash that the peer compares with its own.
     mutating func advance(_ index: LaneIndex, digest: UInt64, in turn: inout ReplicationTurn) {
@@ -34,16 +35,16 @@ extension Replication {
         let pulse = LaneItem.pulse(
             digest: digest, interest: lanes[index].interest.version, presence: presence.version(of: lanes[index].peer))
         if isIdle {
-            // The peer acknowledges only numbered frames. An idle lane sends one to check that it still reaches the
-            // peer.
+            // The peer acknowledges only numbered frames. So on an idle connection, send the heartbeat in a numbered
+            // frame, to check that frames still reach the peer.
             lanes[index].append(pulse)
         } else if isPulseDue {
             sendUnsequenced([pulse], on: index, in: &turn)
         }
     }
 
-    /// Opens a new connection to a peer. After a long network partition, TCP's retransmission backoff would leave the
-    /// old connection idle for about as long again.
+    /// Opens a new connection to a peer. The old connection would recover too slowly, because of TCP's retransmission
+    /// backoff. After a network partition of one minute, it could stay idle for about another minute.
     mutating func reconnect(_ index: LaneIndex, in turn: inout ReplicationTurn) {
         lanes[index].reconnected(at: turn.now)
         turn.effects.append(.cycle(lanes[index].peer))
@@ -105,7 +106,8 @@ extension Replication {
         turn.effects.append(.send(lanes[index].peer, frame))
     }
 
-    /// How many bytes a peer may send. 0 if the disk accepts no records or has too many to sync.
+    /// How many bytes a peer may send. The result is 0 if the disk accepts no records, or if too many records are
+    /// waiting to be synced.
     private func credit(on index: LaneIndex) -> UInt64 {
         guard isAccepting, lanes[index].inbound.unsyncedCount < settings.maximumUnsyncedFrames else { return 0 }
         return UInt64(max(0, min(settings.windowBytes, settings.unsyncedBytes - syncedRecords.unsyncedBytes)))
@@ -124,7 +126,7 @@ extension Replication {
 
     // MARK: Peer messages
 
-    /// Sends a peer message to a peer's event loop.
+    /// Sends a message from an event loop of this node to an event loop of a peer.
     ///
     /// Peer messages arrive in order and exactly once, as long as both processes are running and consider each other
     /// alive. A peer message that cannot be sent returns to its sender with `peerMessageReturned`. If the peer becomes
@@ -142,7 +144,8 @@ extension Replication {
     /// The maximum overhead of wrapping a peer message in an item, in bytes.
     private static let envelopeOverhead = 21
 
-    /// Returns peer messages to their senders if the peer has not confirmed them and their ``ReturnPolicy`` allows it.
+    /// Returns unconfirmed peer messages to the event loops that sent them, if the ``ReturnPolicy`` of the message
+    /// allows it.
     mutating func returnUndeliverable(of index: LaneIndex, in turn: inout ReplicationTurn) {
         for envelope in lanes[index].returnUndeliverable() { turn.effects.append(.peerMessageReturned(envelope)) }
     }
@@ -216,8 +219,8 @@ extension Replication {
         index(of: peer).flatMap { lanes[$0].boot == boot ? $0 : nil }
     }
 
-    /// Converts the registry to records, for a peer that needs system records that are no longer in the log. These
-    /// records have no journal positions.
+    /// Converts the registry (the cluster metadata) to records. A peer needs this snapshot if it lacks metadata records
+    /// that are no longer in the log. The records of a snapshot have no positions.
     private static func snapshot(of registry: Registry) -> [LaneItem] {
         var items: [LaneItem] = []
         for (node, member) in registry.members.sorted(by: { $0.key < $1.key }) {

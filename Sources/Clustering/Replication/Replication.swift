@@ -1,9 +1,10 @@
 import Model
 
-/// Replicates journals between nodes. Each node pushes its own records to every peer. If a node lacks records and their
-/// origin is not pushing them, it pulls them from a peer.
+/// Replicates records between nodes. Each node pushes its own records to every peer. If a node lacks records and their
+/// writer is not pushing them, the node pulls them from another peer.
 ///
-/// A pure core without I/O. The owner reports what was sequenced, synced and received, and performs the effects.
+/// This is a state machine without I/O. The caller reports what was sequenced, synced and received, and performs the
+/// returned effects.
 package struct Replication {
     let settings: ReplicationSettings
     let own: Origin
@@ -21,18 +22,19 @@ package struct Replication {
     private var endedRuns = EndedRunAgreement()
     /// The peers that membership considers alive.
     private(set) var living: Set<NodeID> = []
-    /// Removed nodes. They have no lanes.
+    /// The nodes that were removed from the cluster. This node has no connections to them.
     private(set) var departed: Set<NodeID> = []
     private var watch = LaneWatch()
     private var lastAdvance = MonotonicTime.zero
     /// Incremented when ``livingPeers`` may have changed.
     package internal(set) var peersVersion: UInt64 = 0
-    /// Whether the disk accepts records. If not, peers get no credit.
+    /// Whether the disk accepts records. If not, peers get no flow control credit and must stop sending.
     package var isAccepting = true
     package internal(set) var counters = ReplicationCounters()
 
     /// - Parameters:
-    ///   - vector: the last position of every journal in the log at startup. All of them are synced.
+    ///   - vector: the last position of every journal (the records of one process for one group of topics) in the log
+    ///     at startup. All of them are synced.
     ///   - sequence: the last local sequence number in the log at startup.
     package init(settings: ReplicationSettings, own: Origin, vector: VersionVector, sequence: UInt64, members: Int) {
         self.settings = settings
@@ -47,10 +49,10 @@ package struct Replication {
 
     // MARK: Peers
 
-    /// Reports an open session with a peer's process. If there was an earlier session with that process, the existing
-    /// lane is reused.
+    /// Reports an open session with a peer's process. If there was an earlier session with that process, its lane (the
+    /// state of the connection) is reused.
     ///
-    /// - Parameter version: the version of the lane format that both nodes use.
+    /// - Parameter version: the version of the wire format that both nodes use.
     package mutating func opened(
         _ peer: NodeID, boot: Boot, version: UInt8 = LaneFrame.formatVersion, in turn: inout ReplicationTurn
     ) {
@@ -73,11 +75,11 @@ package struct Replication {
         flush(in: &turn)
     }
 
-    /// Closes the lanes of nodes that the registry lists as removed. Records that this node expected from them are
-    /// requested from others.
+    /// Closes the connections to nodes that were removed from the cluster. Records that this node expected from those
+    /// nodes are requested from other nodes.
     package mutating func depart(_ nodes: Set<NodeID>, in turn: inout ReplicationTurn) {
         guard !nodes.isSubset(of: departed) else { return }
-        // First treat these nodes as dead, so that everything that depends on their lanes is cleaned up.
+        // First treat these nodes as dead, so that everything that depends on their connections is cleaned up.
         for node in nodes.sorted() { reachable(node, false, in: &turn) }
         departed.formUnion(nodes)
         peersVersion += 1
@@ -137,7 +139,8 @@ package struct Replication {
 
     // MARK: Announcements
 
-    /// Applies the event loops' interest changes. Each change is answered with `interestConfirmed`.
+    /// Applies changes of the filters that the event loops subscribe to. Each change is answered with
+    /// `interestConfirmed`.
     package mutating func interested(_ changes: [InterestChange], in turn: inout ReplicationTurn) {
         if let change = interests.apply(changes) {
             for index in lanes.indices { lanes[index].told.announce(change) }
@@ -184,8 +187,9 @@ package struct Replication {
         }
     }
 
-    /// Whether the lane to a living peer has not started yet. That peer may already have clients, so announcements are
-    /// not confirmed until its lane starts or is reported as down.
+    /// Whether the lane (the replication connection) to some living peer has not started yet. That peer may already
+    /// have clients that need this node's announcements. So announcements are confirmed only after the lane has started
+    /// or has been reported as down.
     private var isLaneOpening: Bool {
         living.contains { peer in
             index(of: peer).flatMap { lanes[$0].epoch } == nil && !departed.contains(peer) && !watch.isDown(peer)
@@ -198,7 +202,7 @@ package struct Replication {
 
     // MARK: Time
 
-    /// Performs everything that is due: pulses, resends, new connections, and pulls from other peers.
+    /// Performs everything that is due: heartbeats, resends, new connections, and pulls from other peers.
     package mutating func advance(in turn: inout ReplicationTurn) {
         // Delayed acknowledgements are due much more often than the other tasks.
         if nextAcknowledgement <= turn.now, turn.now < nextPeriodicTasks { return flush(in: &turn) }
@@ -208,8 +212,9 @@ package struct Replication {
         noteSilentLanes(in: &turn)
         let digest = digest(at: turn.now)
         updateEndedRuns(digest, registry, at: turn.now)
-        // While the disk is stalled, send a digest that cannot match. Unsynced records may belong to an ended run, so
-        // peers must not conclude that the run is final.
+        // While the disk is stalled, send a digest that cannot match. Matching digests would tell the peers that they
+        // have all records of ended processes. But this node may hold more of those records, which it has not synced
+        // yet.
         let isStalled = syncedRecords.isStalled(for: settings.stallInterval, at: turn.now)
         for index in lanes.indices { advance(index, digest: isStalled ? ~digest : digest, in: &turn) }
         watchLanes(in: &turn)
@@ -252,7 +257,7 @@ package struct Replication {
         if hasNews, endedRuns.update(lastEndedRuns, through: syncedRecords.through) { peersVersion += 1 }
     }
 
-    /// For each node, the newest ended run that has synced records on this node.
+    /// For each node, the newest ended run (past process) for which this node has synced records.
     private var lastEndedRuns: [NodeID: Epoch] {
         var runs: [NodeID: [Epoch]] = [:]
         for origin in syncedRecords.vector.origins { runs[origin.node, default: []].append(origin.epoch) }
@@ -261,7 +266,7 @@ package struct Replication {
             if replicated.removed.contains(node) {
                 ended[node] = epochs.last
             } else {
-                // If a node's current run is unknown, its newest known run may still be active.
+                // If the current process of a node is unknown, assume that its newest known process is still running.
                 let present = node == own.node ? own.epoch : index(of: node).flatMap { lanes[$0].epoch } ?? epochs.last!
                 ended[node] = epochs.last { $0 < present }
             }
@@ -269,8 +274,8 @@ package struct Replication {
         return ended
     }
 
-    /// Reports living members that have exchanged no frames with this node for a long time, and those whose lanes have
-    /// recovered.
+    /// Reports living members that have exchanged no frames with this node for a long time, and members whose
+    /// connections have recovered.
     private mutating func watchLanes(in turn: inout ReplicationTurn) {
         watch.keep(living)
         for peer in living.sorted() where !departed.contains(peer) {
@@ -305,10 +310,10 @@ package struct Replication {
         lanes.indices.reduce(.distantFuture) { min($0, lanes[$1].inbound.nextDeadline) }
     }
 
-    /// Whether there is a lane to any peer.
+    /// Whether there is a lane (a replication connection) to any peer.
     package var hasLanes: Bool { !lanes.isEmpty }
 
-    /// The last synced position of every journal.
+    /// The last synced position of every journal (the records of one process for one group of topics).
     package var durableVector: VersionVector { syncedRecords.vector }
 
     /// The last local sequence number that is synced.
@@ -317,7 +322,7 @@ package struct Replication {
     /// How many damaged ranges of the log are being requested from other nodes.
     package var repairRequestCount: Int { repairs.count }
 
-    /// The status of the lane to a peer; nil if there is none.
+    /// The status of the lane (the replication connection) to a peer; nil if there is none.
     package func lag(of peer: NodeID, at now: MonotonicTime) -> LaneStatus? {
         guard let index = index(of: peer) else { return nil }
         let window = lanes[index].window
@@ -329,7 +334,7 @@ package struct Replication {
     }
 
     /// Whether a node can store records, as far as this node knows. A peer whose disk refuses records still sends
-    /// frames, but it grants no credit.
+    /// frames, but it grants no flow control credit.
     func isWritable(_ node: NodeID) -> Bool {
         guard node != own.node else { return isAccepting }
         return index(of: node).map { lanes[$0].lastHeard - lanes[$0].lastCredit < settings.noCreditLimit } ?? true
@@ -368,14 +373,14 @@ package struct Replication {
     }
 }
 
-/// The state of a lane, for operators.
+/// The state of a lane (the replication connection to one peer), for operators.
 package struct LaneStatus: Equatable, Sendable {
-    /// Whether frames passed in both directions within the last stall interval.
+    /// Whether frames passed in both directions within the last ``ReplicationSettings/stallInterval``.
     package let isConnected: Bool
-    /// The version of the lane format that both nodes use.
+    /// The version of the wire format that both nodes use.
     package let version: UInt8
-    /// Whether the peer's digest recently matched this node's. If so, neither node needs to pull records from the
-    /// other.
+    /// Whether the peer's digest (a hash of its synced positions) recently matched this node's. If so, neither node
+    /// needs to pull records from the other.
     package let holdsTheSame: Bool
     /// How far the peer is behind in syncing this node's own records, in local sequence numbers.
     package let lag: UInt64

@@ -1,6 +1,6 @@
 import Model
 
-/// What the owner of ``Replication`` must do, in this order.
+/// The actions that the caller of ``Replication`` must perform. They are performed in order.
 package enum ReplicationEffect: Sendable {
     /// Send a frame to a peer. If it is lost, it is sent again.
     case send(NodeID, [UInt8])
@@ -10,7 +10,7 @@ package enum ReplicationEffect: Sendable {
     case readRing(NodeID, boot: Boot, RingRead)
     /// Restore recovered records to their original positions in the log.
     case repair([Record])
-    /// Report to the log the result of requesting a damaged range from other nodes.
+    /// Tell the log the result of asking other nodes for a damaged range.
     case resolve(AbsentRun, RepairOutcome)
     /// All of this node's records up to this local sequence number are on enough nodes to count as `replicated`.
     case replicated(through: UInt64)
@@ -23,15 +23,15 @@ package enum ReplicationEffect: Sendable {
     /// Return a peer message to its event loop, because the peer is unreachable or too many peer messages are queued
     /// for it.
     case peerMessageReturned(Envelope)
-    /// Open a new connection to the peer, because the lane has been silent for too long.
+    /// Open a new connection to the peer, because the old connection has been silent for too long.
     case cycle(NodeID)
-    /// A living member has exchanged no frames with this node for a long time. Most likely the bus port of one of the
-    /// nodes is blocked. Reported once per outage.
+    /// A living member has exchanged no frames with this node for a long time. Most likely the TCP port for replication
+    /// is blocked on one of the two nodes. Reported once per outage.
     case laneDown(NodeID)
     /// A reported outage has ended.
     case laneUp(NodeID)
-    /// The peer's version of the lane format does not support the next item. The peer gets nothing more until it is
-    /// upgraded.
+    /// The peer runs a version of the wire format that is too old for the next item. The peer gets nothing more until
+    /// it is upgraded.
     case outdated(NodeID, version: UInt8)
     /// An item of this size does not fit into any frame, so it was not sent to the peer.
     case oversized(NodeID, bytes: Int)
@@ -43,7 +43,7 @@ package enum ReplicationEffect: Sendable {
 package enum ReadPurpose: Hashable, Sendable {
     /// To push this node's own records to a peer that is behind.
     case push(NodeID, boot: Boot)
-    /// To send another origin's records to a peer that pulls them.
+    /// To answer a peer that pulls the records of another process.
     case pull(NodeID, boot: Boot, Origin)
     /// To send records to a peer whose log has lost them.
     case repair(NodeID, boot: Boot)
@@ -58,8 +58,8 @@ package struct ReplicationCounters: Equatable, Sendable {
     package internal(set) var framesOutOfOrder: UInt64 = 0
     package internal(set) var framesMalformed: UInt64 = 0
     package internal(set) var recordsReceived: UInt64 = 0
-    /// Records of a peer's own journals that arrived without their predecessors, so that the push had to restart.
-    /// Normally 0.
+    /// Records that a peer wrote and pushed, but that arrived before their predecessors. In that case the peer must
+    /// restart its push. Normally 0.
     package internal(set) var recordsEarly: UInt64 = 0
     package internal(set) var pulls: UInt64 = 0
     package internal(set) var snapshotsSent: UInt64 = 0

@@ -5,11 +5,12 @@ package struct ReplicationSettings: Sendable {
     /// The configured number of replicas. A record is `replicated` once a majority of this many nodes has synced it. If
     /// the cluster has fewer members, a majority of the members is enough.
     package var replicas = 3
-    /// The versions of the lane format that this node supports.
+    /// The versions of the wire format that this node supports.
     package var versions = WireVersions.spoken
-    /// The minimum number of members to assume, whatever the registry says. 2 if this node was told to join others.
+    /// The minimum number of members to assume, even if the replicated metadata lists fewer. It is 2 if this node was
+    /// told to join other nodes.
     package var minimumMembers = 1
-    /// The maximum size of a frame on the bus, in bytes. Default: 2 MiB, minus some room for encryption.
+    /// The maximum size of a frame between two nodes, in bytes. Default: 2 MiB, minus some room for encryption.
     package var frameLimit = 2 * 1_024 * 1_024 - 64
     /// The maximum number of bytes in flight to a peer.
     package var windowBytes = 4 * 1_024 * 1_024
@@ -17,61 +18,71 @@ package struct ReplicationSettings: Sendable {
     package var tailBytes = 8 * 1_024 * 1_024
     /// How many bytes are read from the log at once, for peers that are behind.
     package var readBytes = 256 * 1_024
-    /// How often a lane sends a pulse.
+    /// How often this node sends a heartbeat (pulse) to each peer.
     package var pulseInterval: Duration = .milliseconds(250)
     /// How often this node sends its clock reading to each peer.
     package var clockInterval: Duration = .seconds(10)
     /// How long to wait for an acknowledgement before all unacknowledged frames are sent again.
     package var resendInterval: Duration = .milliseconds(250)
-    /// How long the acknowledgement of messages can wait for their sync. It adds to the round trip that the sender
-    /// sees, so it must be much shorter than ``resendInterval``.
+    /// How long this node may delay the acknowledgement of a frame, so that the same acknowledgement can also report
+    /// the sync of its messages. The sender sees the delay as a longer round trip, so the delay must be much shorter
+    /// than ``resendInterval``.
     package var acknowledgementDelay: Duration = .milliseconds(20)
-    /// How long a lane may be silent before the records of its peer are requested from other nodes.
+    /// How long a peer may be silent before its records are requested from other nodes.
     package var stallInterval: Duration = .seconds(1)
-    /// How long a lane may be silent in one direction before event loops stop sending work to the peer.
+    /// How long the connection to a peer may be silent in one direction before event loops stop sending work to the
+    /// peer.
     package var silenceLimit: Duration = .seconds(2)
     /// How long a peer can go without granting flow control credit before other nodes take over its schedules.
     package var noCreditLimit: Duration = .seconds(2)
-    /// How long one direction of a lane may be silent before the connection is replaced. This is also the timeout of
-    /// each new connection.
+    /// How long one direction of a connection may be silent before the connection is replaced. This is also the timeout
+    /// of each new connection.
     ///
-    /// The default of 2 s results in one connection attempt per second. TCP retries after 1 s, and the connection is
-    /// replaced before TCP's next retry at 3 s.
+    /// With the default of 2 s, there is one connection attempt per second. A new connection tries at 0 s, and TCP
+    /// retries at 1 s. TCP would then wait until 3 s, but the next connection already starts at 2 s.
     package var cycleInterval: Duration = .seconds(2)
     /// How long a living member can go without exchanging frames with this node before operators are warned.
     package var outageInterval: Duration = .seconds(5)
-    /// The minimum interval at which this node sends its vector to a peer whose digest differs.
+    /// The minimum interval at which this node sends its synced positions to a peer. They are sent if the peer reports
+    /// a different digest (hash) of these positions.
     package var vectorInterval: Duration = .seconds(1)
-    /// How long all members must report the same digest before ended runs are considered final.
+    /// How long all members must report the same digest (hash of synced positions). After that time, no more records
+    /// are expected from processes that have ended.
     package var agreementInterval: Duration = .seconds(5)
     /// How long a pull can go without delivering records before another peer is asked.
     package var pullTimeout: Duration = .seconds(5)
     /// The maximum number of pulls that this node queues for one peer. Further ones are ignored, and the peer asks
     /// again.
     package var maximumWaitingPulls = 256
-    /// The maximum number of control items queued on a lane. At the limit, this node starts no pulls over the lane.
-    /// This node also cannot confirm the peer's interest changes. If one arrives, it drops its copy of the interest,
-    /// and the peer resends it later.
+    /// The maximum number of control items, such as requests and confirmations, that are queued for one peer.
+    ///
+    /// A full queue has two effects:
+    ///
+    /// - This node starts no pulls from the peer.
+    /// - This node cannot confirm a change of the peer's interest (its subscribed filters). If a change arrives, this
+    ///   node drops its copy of the filters, and the peer resends all of them later.
     package var maximumControlItems = 1_024
     /// The maximum number of frames per direction that are received but not synced. When the peer reaches the limit,
-    /// this node stops sending frames. When this node reaches it, the peer gets no credit.
+    /// this node stops sending frames. When this node reaches the limit, it grants the peer no more flow control
+    /// credit.
     package var maximumUnsyncedFrames = 65_536
     /// The maximum number of frames in flight to a peer that has acknowledged nothing for ``stallInterval``. Further
     /// records are held back and later sent in large frames. This keeps thousands of small frames from piling up during
     /// a long network partition.
     package var maximumStalledFrames = 256
-    /// How many bytes of records may wait to be synced on this node before peers get no credit.
+    /// How many bytes of records may wait to be synced on this node before it stops granting flow control credit to its
+    /// peers.
     package var unsyncedBytes = 64 * 1_024 * 1_024
-    /// How long missing messages of a memory topic are requested before they are reported as lost.
+    /// How long this node keeps requesting the missing messages of a memory topic before it reports them as lost.
     package var fetchTimeout: Duration = .seconds(10)
     /// The maximum number of partitions with gaps that are tracked per peer. Gaps in further partitions are reported as
     /// lost.
     package var maximumMemoryGaps = 16_384
-    /// How many bytes of peer messages can be queued for a lane's send window. Further peer messages return to their
-    /// senders.
+    /// How many bytes of peer messages can wait for room in the send window to one peer. Further peer messages return
+    /// to their senders.
     package var peerMessageBytes = 16 * 1_024 * 1_024
-    /// How many bytes of out-of-order memory-topic records are buffered per peer. Further records are fetched again
-    /// later.
+    /// How many bytes of out-of-order records from memory topics are buffered per peer. Further records are dropped and
+    /// fetched again later.
     package var earlyBytes = 1_024 * 1_024
 
     /// How long a peer may take to send records that this node has lost, before another peer is asked.

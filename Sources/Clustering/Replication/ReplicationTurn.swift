@@ -1,10 +1,10 @@
 import Model
 
-/// The context of one step of replication: the current time, the node's sequencer, and the resulting effects.
+/// The context of one call into ``Replication``: the current time, the node's sequencer, and the resulting effects.
 package struct ReplicationTurn {
     package let now: MonotonicTime
     package let ledger: any ReplicaLedger
-    /// What the owner must do, in this order.
+    /// The actions that the caller must perform, in order.
     package var effects: [ReplicationEffect] = []
 
     package init(at now: MonotonicTime, ledger: any ReplicaLedger) {

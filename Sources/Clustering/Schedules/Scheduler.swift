@@ -2,12 +2,13 @@ import Model
 
 /// Decides which schedules this node fires now.
 ///
-/// Each schedule is fired by one living member: the one that rendezvous hashing ranks first for the schedule's id. So
-/// all nodes agree without communicating. During a network partition, or until a crash is detected, two nodes may fire
-/// the same schedule. Both then publish with the same message id, and the history keeps only one message.
+/// Each schedule is fired by one living member: the one that rendezvous hashing ranks first for the schedule's id.
+/// Every node computes the same ranking, so the nodes agree without communicating. During a network partition, or until
+/// a crash is detected, two nodes may fire the same schedule. Both then publish with the same message id, and the
+/// history keeps only one message.
 ///
-/// A node that takes over a schedule also runs the firings that are at most ``makeUp`` late, because the previous node
-/// may have crashed before running them. Older firings are skipped.
+/// When a node takes over a schedule, the previous node may have crashed and missed some firings. So the new node also
+/// runs past firings, if they are at most ``makeUp`` late. Older firings are skipped.
 ///
 /// A firing can become due while the schedule's previous firing is still running. The new firing is then postponed if
 /// it publishes a message, and skipped if it runs a query. This keeps slow queries from piling up.
@@ -17,7 +18,7 @@ package struct Scheduler {
     package static let makeUp: Duration = .seconds(30)
 
     private let own: NodeID
-    /// For each schedule that this node fires, the time up to which its firings have been handled.
+    /// For each schedule that this node is responsible for, the time up to which its firings have been handled.
     private var considered: [String: WallTime] = [:]
     /// Schedules whose firings are still running.
     private var running: Set<String> = []
@@ -50,8 +51,8 @@ package struct Scheduler {
         var next: [String: WallTime] = [:]
         for schedule in schedules where Self.order(of: schedule.id, living).first == own {
             let earliest = now - Self.makeUp
-            // If the clock was set back a long way, the stored time is in the future. Ignore it, or the schedule would
-            // not fire until then.
+            // If the clock was set back a long way, the stored time is in the future. Ignore the stored time.
+            // Otherwise, the schedule would not fire until the clock reaches that time.
             let last = considered[schedule.id].flatMap { $0 > now + Self.makeUp ? nil : $0 } ?? earliest
             guard !running.contains(schedule.id) else {
                 next[schedule.id] = schedule.action.isMadeUpFor ? last : max(now, last)
@@ -91,7 +92,8 @@ package struct Scheduler {
 }
 
 extension Schedule.Action {
-    /// Whether a firing is retried after a temporary failure, and postponed while the previous firing is running.
+    /// Whether a missed firing runs later. If true, a firing is retried after a temporary failure. It is also
+    /// postponed, not skipped, while the previous firing is running.
     package var isMadeUpFor: Bool {
         switch self {
         case .publish: true

@@ -3,10 +3,10 @@ import Model
 /// The node id conflicts that this node is resolving, at most one per id. In a conflict, two processes claim the same
 /// id.
 ///
-/// A restarted node and a copied data directory look the same: a new process of a known node sends packets. So a member
-/// that considers the earlier process (the incumbent) alive pings it first. If the incumbent answers, the new process
-/// (the newcomer) is refused and must exit. Otherwise the earlier process is declared dead, and the new one is
-/// accepted.
+/// A restarted node and a copied data directory look the same: a new process of a known node sends packets. To tell the
+/// two cases apart, this node pings the earlier process (the incumbent) if that process is still considered alive. If
+/// the incumbent answers, the new process (the newcomer) is refused and must exit. Otherwise the incumbent is declared
+/// dead, and the newcomer is accepted.
 package struct Challenges: Sendable {
     /// Checks whether the process that owns a node id still answers, after a newcomer has claimed that id.
     package struct Challenge: Equatable, Sendable {
@@ -16,11 +16,11 @@ package struct Challenges: Sendable {
         package let newcomer: Run
         /// The address of the newcomer.
         package let address: ProcessAddress
-        /// The number that the incumbent's acknowledgement must have.
+        /// The number of the ping. The process that owns the id must answer with this number.
         package let number: UInt32
         /// How many more pings will be sent.
         package fileprivate(set) var pingsLeft: Int
-        /// When to send the next ping or, if no pings are left, to accept the newcomer.
+        /// When to send the next ping. If no pings are left, this is when the newcomer gets the id.
         package fileprivate(set) var nextAt: MonotonicTime
 
         /// The node id that both processes claim.
@@ -56,7 +56,7 @@ package struct Challenges: Sendable {
                 pingsLeft: settings.challengePings, nextAt: now))
     }
 
-    /// Returns what is due. Drops challenges of incumbents that are no longer considered alive.
+    /// Returns the steps that are due. Drops a challenge if the process that owns the id is no longer considered alive.
     package mutating func advance(to now: MonotonicTime, members: MemberList) -> [Step] {
         var steps: [Step] = []
         for index in challenges.indices.reversed() where challenges[index].nextAt <= now {
@@ -77,7 +77,8 @@ package struct Challenges: Sendable {
         return steps.reversed()
     }
 
-    /// Processes an incumbent's answer to a ping. Removes and returns the matching challenge; nil if there is none.
+    /// Processes the answer to a ping from the process that owns a disputed node id. Removes and returns the matching
+    /// challenge; nil if there is none.
     package mutating func acknowledge(_ number: UInt32, from node: NodeID, run: Run) -> Challenge? {
         challenges.firstIndex { $0.node == node && $0.number == number && $0.incumbent == run }
             .map { challenges.remove(at: $0) }

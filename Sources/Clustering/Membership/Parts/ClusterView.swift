@@ -39,8 +39,8 @@ package struct ClusterView: Sendable {
 
     // MARK: Changes
 
-    /// Stores a record if it is newer than the known one. If the two records report the same suspicion, adds `accusers`
-    /// to that suspicion.
+    /// Stores a record if it is newer than the known one. If both records report the same suspicion, adds `accusers` to
+    /// the members that share the suspicion.
     package mutating func merge(_ record: Member, accusers: [NodeID] = [], at now: MonotonicTime) -> Change {
         let known = others[record.id]
         if let known, record.precedence <= known.precedence {
@@ -62,8 +62,8 @@ package struct ClusterView: Sendable {
         return .stored(previous: known)
     }
 
-    /// Sets this node's state, and raises its incarnation above `incarnation`, so that the new record overrides earlier
-    /// reports.
+    /// Sets this node's state, and raises the node's incarnation number above `incarnation`. The higher number makes
+    /// the new record override earlier reports.
     package mutating func updateLocal(after incarnation: UInt64, state: MemberState) {
         local = local.with(incarnation: min(incarnation + 1, GossipPacket.maximumIncarnation), state: state)
         queue.enqueue(local.id)
@@ -105,7 +105,8 @@ package struct ClusterView: Sendable {
     /// Whether there are changes that must still be sent.
     package var hasUnsentChanges: Bool { !queue.isEmpty }
 
-    /// Drops the unsent changes. Used when this node is alone, because a returning member gets the whole list anyway.
+    /// Drops the unsent changes. Call it when this node is the only living member. Nothing is lost, because a member
+    /// that returns gets the whole member list.
     package mutating func dropUnsentChanges() { queue = GossipQueue() }
 
     /// Encodes a packet and piggybacks unsent changes on it. If the recipient's state is not `alive`, the packet starts

@@ -1,7 +1,7 @@
 import Glibc
 import Model
 
-/// The members whose changed records must still be sent, with the number of times that each was sent.
+/// The members whose changed records must still be sent, and how many times each record has been sent.
 ///
 /// The queue contains only ids. The current record is looked up when it is sent. So the queue is never longer than the
 /// member list.

@@ -29,7 +29,7 @@ package struct Prober: Sendable {
         let run: Run
         /// The number that the acknowledgement must have.
         let number: UInt32
-        /// When relays are asked; nil if they were asked or are not needed.
+        /// When other members (relays) are asked to ping the target; nil if they were already asked or are not needed.
         var relaysAt: MonotonicTime?
         /// When the probe fails if there is no answer.
         var endsAt: MonotonicTime
@@ -111,14 +111,15 @@ package struct Prober: Sendable {
         health.adjust(by: -1)
     }
 
-    /// Notes that a relay got no answer from the target either. This shows that the problem is not this node.
+    /// Notes that a relay (a member that pinged the target for this node) got no answer either. This shows that the
+    /// fault is not with this node.
     package mutating func recordNack(_ number: UInt32, from node: NodeID) {
         guard let probe = current, probe.number == number else { return }
         guard probe.relays.contains(node), !probe.nacks.contains(node) else { return }
         current?.nacks.append(node)
     }
 
-    /// Gives later probes more time, because this node may be the slow one.
+    /// Gives later probes more time, because missed answers may mean that this node itself is slow.
     package mutating func distrustOwnTiming() { health.adjust(by: 1) }
 
     /// Postpones all timers by the duration of a stall.
@@ -130,7 +131,7 @@ package struct Prober: Sendable {
     }
 }
 
-/// How far this node trusts its own timing (Lifeguard §4.1, local health multiplier).
+/// A score that rises when this node appears to be slow itself (Lifeguard §4.1, local health multiplier).
 ///
 /// 0 is healthy. Each point adds one more interval to the duration of a probe.
 package struct LocalHealth: Sendable {

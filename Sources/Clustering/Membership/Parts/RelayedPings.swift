@@ -12,7 +12,7 @@ package struct RelayedPings: Sendable {
         package let requester: ProcessAddress
         /// The number of the request.
         package let requestNumber: UInt32
-        /// When the requester is told that there is no answer yet; nil once this nack has been sent.
+        /// When to tell the requester that the target has not answered yet (a nack); nil once the nack has been sent.
         package fileprivate(set) var nackAt: MonotonicTime?
         /// When the ping is forgotten.
         package fileprivate(set) var endsAt: MonotonicTime
@@ -47,7 +47,8 @@ package struct RelayedPings: Sendable {
         pings.firstIndex { $0.number == number && $0.target == node }.map { pings.remove(at: $0) }
     }
 
-    /// Returns the pings whose requester must now be sent a nack. Also discards expired pings.
+    /// Returns the pings that have gone unanswered for so long that the requester must be told now (a nack). Also
+    /// discards expired pings.
     package mutating func unanswered(at now: MonotonicTime) -> [Ping] {
         var unanswered: [Ping] = []
         for index in pings.indices {

@@ -10,7 +10,7 @@ package struct Seeds: Sendable {
         let hostPort: HostPort
         /// The node that last answered there.
         var met: NodeID?
-        /// When the seed is greeted next, if that is still necessary.
+        /// When the next hello is sent to the seed, if a hello is still necessary.
         var nextAt: MonotonicTime
         /// How long to wait before retrying if the next hello gets no answer.
         var pause: Duration
@@ -48,12 +48,12 @@ package struct Seeds: Sendable {
         for index in seeds.indices where seeds[index].hostPort == hostPort { seeds[index].met = node }
     }
 
-    /// When the next address must be greeted.
+    /// When the next hello to a seed is due.
     package func nextDeadline(members: MemberList) -> MonotonicTime {
         seeds.filter { isWanted($0, members) }.map(\.nextAt).min() ?? .distantFuture
     }
 
-    /// The addresses that must be greeted now.
+    /// The addresses that must get a hello now.
     package mutating func due(at now: MonotonicTime, members: MemberList) -> [HostPort] {
         let longest = members.livingCount == 0 ? settings.lonelyGreetIntervalMaximum : settings.greetIntervalMaximum
         var due: [HostPort] = []
@@ -72,7 +72,7 @@ package struct Seeds: Sendable {
         return seeds.filter { $0.met != local }.map(\.hostPort)
     }
 
-    /// Whether a seed must be greeted, because no living node is known there.
+    /// Whether a seed needs a hello, because no living node is known at its address.
     private func isWanted(_ seed: Seed, _ members: MemberList) -> Bool {
         guard let met = seed.met else { return true }
         return met != local && members[met]?.state.isLiving != true

@@ -22,7 +22,7 @@ package struct Suspicions: Sendable {
         suspicions.insert(suspicion, at: index)
     }
 
-    /// Adds accusers to the suspicion of a member. Returns whether one of them is new.
+    /// Adds members to the list of those that suspect `node`. Returns whether any of them is new.
     package mutating func add(_ accusers: [NodeID], to node: NodeID) -> Bool {
         guard let index = suspicions.firstIndex(where: { $0.node == node }) else { return false }
         return suspicions[index].add(accusers)
@@ -85,12 +85,13 @@ package struct Suspicion: Sendable {
         startedAt = now
         minimum = settings.probeInterval * (Double(settings.suspicionMultiplier) * max(1, log10(Double(members))))
         maximum = minimum * settings.suspicionMaximumFactor
-        // Neither the suspected member nor the first accuser can confirm the suspicion.
+        // Two members cannot confirm the suspicion: the suspected member itself, and the member that suspected it
+        // first.
         confirmationsExpected = max(0, min(settings.suspicionConfirmations, members - 2))
         _ = add(accusers)
     }
 
-    /// Adds accusers. Returns whether one of them is new.
+    /// Adds members that share the suspicion. Returns whether any of them is new.
     package mutating func add(_ others: [NodeID]) -> Bool {
         var added = false
         for accuser in others where accusers.count < MemberUpdate.maximumAccusers && !accusers.contains(accuser) {

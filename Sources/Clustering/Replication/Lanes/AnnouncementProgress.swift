@@ -1,17 +1,20 @@
 import Model
 
-/// What this node has announced to a peer (interest, presence, subscriber counts, synced records and clock), and what
-/// the peer has confirmed.
+/// What this node has announced to a peer, and what the peer has confirmed.
+///
+/// The announcements are the node's interest (the filters that its clients subscribe to), presence, subscriber counts,
+/// synced positions and clock.
 package struct AnnouncementProgress {
     private var owesVector = false
     private var lastVector: MonotonicTime?
     private var owesSubscribers = true
     private var subscribersVersion: UInt64 = 0
     private var owedInterest: OwedInterest? = .all
-    /// The frame that contains this node's newest interest; nil until it is sent.
+    /// The number of the frame that contains this node's newest interest (its subscribed filters); nil until that frame
+    /// is sent.
     private var interestFrame: UInt64?
     private var lastWholeInterest: MonotonicTime?
-    /// The newest version of this node's interest that the peer has confirmed.
+    /// The newest version of this node's interest (its subscribed filters) that the peer has confirmed.
     package private(set) var confirmedInterest: UInt64 = 0
     private var presence = Presence()
     /// When this node last sent its clock reading to the peer.
@@ -28,9 +31,9 @@ package struct AnnouncementProgress {
         var lastReset: MonotonicTime?
     }
 
-    /// A queued change of interest.
+    /// A change of this node's interest (its subscribed filters) that is queued for the peer.
     private enum OwedInterest {
-        /// The whole interest. It replaces what the peer has.
+        /// All subscribed filters. They replace the peer's copy.
         case all
         /// The changes since a version that was already sent to the peer.
         case change(base: UInt64, added: Set<TopicFilter>, removed: Set<TopicFilter>)
@@ -43,7 +46,7 @@ package struct AnnouncementProgress {
 
     // MARK: Announcements
 
-    /// Queues this node's vector of synced records, at most once per `interval`.
+    /// Queues an announcement of the last positions that this node has synced, at most once per `interval`.
     package mutating func announceVector(interval: Duration, at now: MonotonicTime) {
         if let lastVector, now - lastVector < interval { return }
         lastVector = now
@@ -57,13 +60,14 @@ package struct AnnouncementProgress {
         owesSubscribers = true
     }
 
-    /// Queues a change of this node's interest.
+    /// Queues a change of this node's interest (its subscribed filters).
     package mutating func announce(_ change: InterestAnnouncements.Difference) {
         switch owedInterest {
         case .all: break
         case nil: owedInterest = .change(base: change.base, added: change.added, removed: change.removed)
         case .change(let base, var added, var removed):
-            // Release the stored sets first, so that the local ones are changed in place and not copied.
+            // Release the stored sets first. The local variables then hold the only reference, so changing them makes
+            // no copy.
             owedInterest = nil
             for filter in change.removed where added.remove(filter) == nil { removed.insert(filter) }
             for filter in change.added where removed.remove(filter) == nil { added.insert(filter) }
@@ -71,9 +75,10 @@ package struct AnnouncementProgress {
         }
     }
 
-    /// Checks which versions of this node's interest and presence the peer has. Version 0 means that the peer dropped
-    /// them, for example because it considered this node dead. They are then resent in full, at most once per
-    /// `interval`.
+    /// Checks which versions of this node's interest (its subscribed filters) and presence the peer has.
+    ///
+    /// Version 0 means that the peer has dropped its copy, for example because it considered this node dead. This node
+    /// then resends the whole set, at most once per `interval`.
     package mutating func compare(
         interest: UInt64, presence theirs: UInt64?, in window: SendWindow, interval: Duration, at now: MonotonicTime
     ) {
@@ -100,7 +105,7 @@ package struct AnnouncementProgress {
 
     /// Removes and returns the presence changes that were not sent to the peer yet.
     ///
-    /// - Parameter version: the version of the lane format that the peer supports.
+    /// - Parameter version: the version of the wire format that the peer supports.
     package mutating func takePresence(_ announcements: PresenceAnnouncements, in version: UInt8) -> [LaneItem] {
         guard version >= WireVersions.presence, presence.told < announcements.version else { return [] }
         defer { presence.told = announcements.version }
@@ -109,7 +114,8 @@ package struct AnnouncementProgress {
 
     /// Removes and returns all other queued announcements.
     ///
-    /// - Parameter vector: the last synced position of every journal.
+    /// - Parameter vector: the last synced position of every journal (the records of one process for one group of
+    ///   topics).
     package mutating func takeItems(
         for peer: NodeID, vector: VersionVector, subscribers: [TopicName: UInt64], interests: InterestAnnouncements
     ) -> [LaneItem] {
@@ -148,13 +154,13 @@ package struct AnnouncementProgress {
     /// Notes that the peer has received a version of this node's presence.
     package mutating func received(presence version: UInt64) { presence.received = version }
 
-    /// Records that the peer has confirmed this version of this node's interest.
+    /// Records that the peer has confirmed the given version of this node's interest (its subscribed filters).
     package mutating func confirmed(interest version: UInt64) { confirmedInterest = max(confirmedInterest, version) }
 }
 
 extension LaneItem {
-    /// The version of the sender's presence that the receiver has after this item; nil if the item does not complete a
-    /// version.
+    /// The version of the sender's presence that the receiver has after this item; nil if the item is not about
+    /// presence, or if more parts must follow.
     fileprivate var presenceThrough: UInt64? {
         switch self {
         case .presence(let base, let changes): base + UInt64(changes.count)

@@ -1,7 +1,8 @@
 import DequeModule
 import Model
 
-/// Peer messages that are queued until a lane's send window has room. They are sent before records.
+/// Messages between event loops that wait until the send window to a peer has room. They are sent before replicated
+/// records.
 package struct EnvelopeQueue {
     private var envelopes = Deque<Envelope>()
     private var bytes = 0

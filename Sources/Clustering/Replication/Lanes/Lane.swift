@@ -2,16 +2,16 @@ import Model
 
 /// The connection between this process and one process of a peer: a stream of frames in each direction.
 ///
-/// The lane survives periods of silence, even if membership has considered the peer dead. A restarted peer gets a new
-/// lane.
+/// The lane continues to exist while the peer is silent, even if the peer is declared dead in that time. A restarted
+/// peer gets a new lane.
 struct Lane {
     let peer: NodeID
     let boot: Boot
-    /// The version of the lane format that both nodes use.
+    /// The version of the wire format that both nodes use.
     let version: UInt8
     var window: SendWindow
     var inbound = ReceiveWindow()
-    /// Items that are sent before records: the start of the session, pulls, and answers to the peer.
+    /// Control items, which are sent before records: the start of the session, pull requests, and answers to the peer.
     private(set) var control: [LaneItem] = []
     var peerMessages = EnvelopeQueue()
     var push = RecordPush()
@@ -19,14 +19,15 @@ struct Lane {
     var told = AnnouncementProgress()
     var interest = PeerInterest()
     var digests = DigestComparison()
-    /// The positions that the peer last reported for every journal.
+    /// The positions that the peer last reported for every journal (the records of one process for one group of
+    /// topics).
     var known = VersionVector()
-    /// The peer's current epoch; nil until the peer has reported it.
+    /// The epoch of the peer, which identifies its current process; nil until the peer has reported it.
     var epoch: Epoch?
     /// Whether membership considers the peer alive.
     var isReachable = true
-    /// Whether frames are currently not getting through in at least one direction. Membership may still consider the
-    /// peer alive.
+    /// Whether frames are currently blocked in one or both directions. The peer may still be considered alive, because
+    /// that is decided by gossip.
     var isSilent = false
     private(set) var lastHeard: MonotonicTime
     /// When the peer last granted credit.
@@ -45,13 +46,15 @@ struct Lane {
         lastReconnect = now
     }
 
-    /// The peer's current origin; nil until the peer has reported it.
+    /// The peer's node id and current epoch; nil until the peer has reported the epoch.
     var run: Origin? { epoch.map { Origin(node: peer, epoch: $0) } }
 
     // MARK: Time
 
-    /// The time since the peer last sent a frame, or the time that sent frames have waited without an acknowledgement,
-    /// whichever is longer.
+    /// How long the connection has been silent. This is the longer of two times:
+    ///
+    /// - the time since the peer last sent a frame
+    /// - the time that this node's frames have waited for an acknowledgement
     func silence(at now: MonotonicTime) -> Duration { max(now - lastHeard, window.silence(at: now)) }
 
     /// Whether the lane has been idle for `time`, with no frames in flight. The peer must also be reachable, and no
@@ -69,10 +72,10 @@ struct Lane {
     /// Notes that a new connection is being opened.
     mutating func reconnected(at now: MonotonicTime) { lastReconnect = now }
 
-    /// Returns whether a pulse is due, and if so, marks it as sent.
+    /// Returns whether a heartbeat (pulse) is due, and if so, marks it as sent.
     ///
-    /// Pulses are sent even on a busy lane. Only a pulse tells the peer that this node is missing the peer's
-    /// announcements or a third node's records.
+    /// Heartbeats are sent even on a busy connection, because they carry information that no other frame has. From a
+    /// heartbeat, the peer learns that this node lacks the peer's announcements or the records of a third node.
     mutating func takePulse(after interval: Duration, at now: MonotonicTime) -> Bool {
         guard now - lastPulse >= interval else { return false }
         lastPulse = now
@@ -91,7 +94,7 @@ struct Lane {
         if frame.credit > 0 { lastCredit = now }
     }
 
-    /// Checks which versions of this node's announcements the peer says it has.
+    /// The peer has reported which versions of this node's announcements it has. Checks whether any must be sent again.
     mutating func compareAnnouncements(
         interest: UInt64, presence: UInt64?, interval: Duration, at now: MonotonicTime
     ) {
@@ -125,9 +128,13 @@ struct Lane {
         control += LaneItem.start(vector, epoch: epoch, to: peer)
     }
 
-    /// Whether the `control` queue has room. While it is full, this node starts no pulls over the lane. This node also
-    /// cannot confirm the peer's interest changes. If one arrives, it drops its copy of the interest, and the peer
-    /// resends it later.
+    /// Whether the `control` queue has room.
+    ///
+    /// A full queue has two effects:
+    ///
+    /// - This node starts no pulls from the peer.
+    /// - This node cannot confirm a change of the peer's interest (its subscribed filters). If a change arrives, this
+    ///   node drops its copy of the filters, and the peer resends all of them later.
     func acceptsItems(_ settings: ReplicationSettings) -> Bool { control.count < settings.maximumControlItems }
 
     /// How many bytes may be sent now.
@@ -171,6 +178,7 @@ struct Lane {
         return header.encode(followedBy: body)
     }
 
-    /// Removes and returns the unconfirmed peer messages that may be returned to their senders, oldest first.
+    /// Removes and returns the peer messages that can go back to their senders, oldest first. These are the unconfirmed
+    /// messages whose ``ReturnPolicy`` allows it.
     mutating func returnUndeliverable() -> [Envelope] { window.returnUndeliverable() + peerMessages.removeReturnable() }
 }

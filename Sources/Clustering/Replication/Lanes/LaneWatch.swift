@@ -3,7 +3,7 @@ import Model
 /// Detects members that are alive but exchange no frames with this node, for example because a firewall blocks the bus
 /// port.
 struct LaneWatch {
-    /// When a lane stopped working, and whether this was reported.
+    /// When the connection to a peer stopped working, and whether the outage was reported.
     private struct Outage {
         let since: MonotonicTime
         var isTold = false
@@ -17,10 +17,10 @@ struct LaneWatch {
 
     private var outages: [NodeID: Outage] = [:]
 
-    /// Updates whether the lane to a living peer works.
+    /// Records whether the lane (the connection) to a living peer works.
     ///
-    /// - Returns: `down` when the lane has been down for `limit`, once per outage; `up` when a reported outage has
-    ///   ended.
+    /// - Returns: `down` once per outage, when the outage has lasted for `limit`. Returns `up` when a reported outage
+    ///   has ended.
     mutating func observe(_ peer: NodeID, isUp: Bool, limit: Duration, at now: MonotonicTime) -> Finding? {
         guard !isUp else { return outages.removeValue(forKey: peer)?.isTold == true ? .up : nil }
         let outage = outages[peer] ?? Outage(since: now)
@@ -29,10 +29,10 @@ struct LaneWatch {
         return isDue ? .down : nil
     }
 
-    /// Whether the lane to a peer has been reported as down.
+    /// Whether the connection to a peer has been reported as down.
     func isDown(_ peer: NodeID) -> Bool { outages[peer]?.isTold == true }
 
-    /// Forgets all members that are not in `living`. The lane to a dead member does not matter.
+    /// Forgets all members that are not in `living`. The connection to a dead member does not matter.
     mutating func keep(_ living: Set<NodeID>) {
         guard !outages.isEmpty else { return }
         outages = outages.filter { living.contains($0.key) }

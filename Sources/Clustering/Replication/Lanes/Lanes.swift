@@ -1,6 +1,6 @@
 import Model
 
-/// The index of a lane. It is valid until a lane is added or removed.
+/// The index of a lane (a replication connection) in ``Lanes``. It is valid until a lane is added or removed.
 struct LaneIndex: Strideable {
     fileprivate let rawValue: Int
 
@@ -8,7 +8,7 @@ struct LaneIndex: Strideable {
     func distance(to other: LaneIndex) -> Int { other.rawValue - rawValue }
 }
 
-/// The lanes of a node, one for each peer, sorted by peer.
+/// The lanes (replication connections) of a node, one for each peer, sorted by peer.
 struct Lanes: RandomAccessCollection {
     typealias Indices = Range<LaneIndex>
 

@@ -2,7 +2,7 @@ import Model
 
 /// Which memory topics a peer's subscribers follow.
 package struct PeerInterest {
-    /// The version of the peer's interest that this node has; 0 for none.
+    /// The version of the peer's subscribed filters that this node has; 0 for none.
     package private(set) var version: UInt64 = 0
     private var wanted = FilterTree<Void>()
     private var verdicts: [TopicName: Bool] = [:]
@@ -12,8 +12,10 @@ package struct PeerInterest {
     /// The filters, sorted.
     package var filters: [TopicFilter] { wanted.filters }
 
-    /// Returns the high watermarks of the topics that the peer does not follow yet. The other topics are left out,
-    /// because messages below their watermarks may still be on their way to the peer.
+    /// Returns the high watermarks of the topics that the peer does not subscribe to yet.
+    ///
+    /// Topics that the peer already subscribes to are left out. In those topics, messages below the watermark may still
+    /// be on their way to the peer.
     package mutating func unwanted(_ marks: [HighWatermark]) -> [HighWatermark] { marks.filter { !wants($0.topic) } }
 
     /// Applies a change since version `base`. If `base` is 0, replaces everything. Ignores the change if `base` is not
@@ -27,7 +29,8 @@ package struct PeerInterest {
         verdicts.removeAll(keepingCapacity: true)
     }
 
-    /// Drops the interest. The peer sees version 0 in the next pulse and sends everything again.
+    /// Drops this node's copy of the peer's filters. The next heartbeat reports version 0 to the peer, which then sends
+    /// all its filters again.
     package mutating func drop() { self = PeerInterest() }
 
     /// Whether the peer needs a topic's messages.

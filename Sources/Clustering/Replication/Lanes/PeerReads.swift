@@ -9,7 +9,7 @@ package struct PeerReads {
     /// Whether a log read is still running for the peer's previous repair request. Its result will be ignored.
     private var hasStaleRepairRead = false
 
-    /// A request for another origin's records.
+    /// A request for records that this node's current process did not write.
     private struct Pull {
         let origin: Origin
         var after: [UInt64]
@@ -35,8 +35,10 @@ package struct PeerReads {
 
     // MARK: Requests
 
-    /// Adds a pull. Ignores it if the peer is already pulling this origin, or if `limit` pulls are waiting. The peer
-    /// repeats an ignored pull later.
+    /// Adds a peer's request for the records of an origin (the process that wrote them).
+    ///
+    /// The request is ignored if the peer is already pulling this origin, or if `limit` requests are waiting. The peer
+    /// repeats an ignored request later.
     package mutating func pull(_ origin: Origin, after positions: [UInt64], limit: Int) {
         guard pulls.count < limit, !pulls.contains(where: { $0.origin == origin }) else { return }
         pulls.append(Pull(origin: origin, after: positions))
@@ -91,14 +93,15 @@ package struct PeerReads {
         return items + [.fetched(chunk.memoryPartition)]
     }
 
-    /// Converts a part of an origin's journals to items for the peer. Returns nil if the peer does not pull this
-    /// origin.
+    /// Converts records that were read from the log to items for the peer. `origin` is the process that wrote the
+    /// records. Returns nil if the peer is not pulling records of this origin.
     package mutating func makeItems(_ chunk: JournalChunk, of origin: Origin) -> [LaneItem]? {
         guard pulls.first?.origin == origin else { return nil }
         let items = chunk.items(beyond: &pulls[0].after)
         pulls[0].next = chunk.next
         pulls[0].isReading = false
-        // If records are damaged on this node, the pull ends, and the peer may get them from another node.
+        // The pull also ends if it reaches damaged records on this node. The peer may get those records from another
+        // node.
         guard chunk.isAtEnd || chunk.isHeldUp else { return items }
         pulls.removeFirst()
         return items + [.pulled(origin)]
@@ -107,8 +110,8 @@ package struct PeerReads {
     /// Converts a part of the log to items for a peer that has lost records. Returns nil if no such read is running.
     package mutating func receiveRepair(_ chunk: JournalChunk) -> [LaneItem]? {
         if hasStaleRepairRead {
-            // This chunk was read for the replaced request. Continuing from its end would skip records of the new
-            // request.
+            // This chunk was read for an earlier request, which a new request has replaced. Continuing from the end of
+            // the chunk would skip records that the new request needs.
             hasStaleRepairRead = false
             return []
         }

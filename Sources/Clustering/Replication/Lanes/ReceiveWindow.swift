@@ -1,6 +1,7 @@
 import Model
 
-/// The receiving side of a lane: which frames have arrived from the peer, and which of them are synced on this node.
+/// The receiving side of a connection to a peer: which frames have arrived from the peer, and which of them are synced
+/// on this node.
 package struct ReceiveWindow {
     /// The last frame that was received in order.
     package private(set) var received: UInt64 = 0
@@ -15,15 +16,17 @@ package struct ReceiveWindow {
     /// When the delayed acknowledgement is due; `.distantFuture` if there is none.
     package private(set) var nextDeadline = MonotonicTime.distantFuture
 
-    /// An acknowledgement is due at once when either of these limits is reached, so that the peer keeps sending.
+    /// When the unacknowledged frames reach either of these limits, an acknowledgement is sent at once. Otherwise the
+    /// peer might have to stop sending.
     package static let delayLimit = (frames: 64, bytes: LaneFrame.targetBytes)
 
     private struct UnsyncedFrame {
         let number: UInt64
         /// The frame is not durable until the log is synced up to this local sequence number.
         let sequence: UInt64
-        /// For each slot, the last position in this frame that was refused because earlier records are missing. The
-        /// frame becomes durable only after the peer has resent the refused records and this node has synced them.
+        /// The records of this frame that were refused because earlier records are missing: the last refused position
+        /// in each slot (hash bucket of topics). The frame becomes durable only after the peer has resent these records
+        /// and this node has synced them.
         let early: [Slot: UInt64]
     }
 
@@ -34,8 +37,9 @@ package struct ReceiveWindow {
 
     /// Accepts the next frame. Returns false if the frame is a duplicate or if an earlier one is missing.
     ///
-    /// - Parameter delay: the size of the frame, and until when its acknowledgement can wait for a sync. With nil, the
-    ///   acknowledgement is due at once.
+    /// - Parameter delay: the size of the frame, and the latest time for its acknowledgement. Until then, the
+    ///   acknowledgement can wait for the frame's records to be synced. If `delay` is nil, the acknowledgement is due
+    ///   at once.
     package mutating func accept(_ number: UInt64, delay: (bytes: Int, end: MonotonicTime)? = nil) -> Bool {
         let isNext = number == received + 1
         if isNext { received = number }
@@ -57,7 +61,7 @@ package struct ReceiveWindow {
     ///
     /// - Parameters:
     ///   - sequence: the last local sequence number of the frame's records; 0 for none.
-    ///   - early: the last refused position in each slot.
+    ///   - early: the last refused position in each slot (hash bucket of topics).
     package mutating func awaitSync(of sequence: UInt64, early: [Slot: UInt64]) {
         let sequence = max(sequence, unsynced.last?.sequence ?? 0)
         unsynced.append(UnsyncedFrame(number: received, sequence: sequence, early: early))
@@ -65,7 +69,8 @@ package struct ReceiveWindow {
 
     /// Reports that everything up to a local sequence number is synced on this node.
     ///
-    /// - Parameter position: returns the last synced position of a slot in the peer's current epoch.
+    /// - Parameter position: returns the last synced position in a slot (hash bucket of topics), for the records of the
+    ///   peer's current process.
     package mutating func synced(through sequence: UInt64, position: (Slot) -> UInt64) {
         guard let first = unsynced.first, first.sequence <= sequence else { return }
         let done = unsynced.prefix { frame in

@@ -4,7 +4,8 @@ import Model
 /// Selects which of this node's own records a peer gets next. They come from memory if the peer is almost up to date,
 /// otherwise from the log.
 ///
-/// This type also queues items that were read for the peer from the log or a ring buffer. These are sent first.
+/// This type also queues items that were read for the peer from the log or a ring buffer. The queued items are sent
+/// first.
 package struct RecordPush {
     private enum Source {
         /// The peer has not reported yet which records it has.
@@ -17,26 +18,28 @@ package struct RecordPush {
     }
 
     private var source = Source.unstarted
-    /// For each slot, the last position that the peer already has or that is on its way to the peer.
+    /// For each slot (hash bucket of topics), the last position that the peer already has or that is on its way to the
+    /// peer.
     private var after = [UInt64](repeating: 0, count: Slot.count)
     /// All of this node's records up to this local sequence number were sent.
     package private(set) var through: UInt64 = 0
     /// Items that were read but not sent yet.
     private var prepared = Deque<LaneItem>()
-    /// The value of ``through`` once all of `prepared` is sent.
+    /// The value that ``through`` will have once all items in `prepared` are sent.
     private var preparedThrough: UInt64 = 0
     /// How many reads were running when the push restarted. Their results are ignored.
     private var staleReads = 0
-    /// Whether the push has skipped records that are no longer retained while it was reading the log. The flag is
-    /// cleared when the push reaches the end of the log.
+    /// Whether this pass through the log has skipped records that are no longer retained. The flag is cleared at the
+    /// end of the log.
     private var leavesOut = false
     /// When to retry reading damaged records from the log.
     private var heldUpUntil = MonotonicTime.zero
-    /// The last offset sent in each memory topic. An entry is removed once it is announced as a high watermark.
+    /// The last offset sent in each memory topic. An entry is removed once its offset is announced as a high watermark.
     private var highWatermarks: [TopicName: HighWatermark] = [:]
     /// Whether records of memory topics may have been evicted before they were sent.
     private var hasPassedOver = false
-    /// Whether the peer's version does not support the next item. The peer gets nothing more until it is upgraded.
+    /// Whether the peer runs a version that is too old for the next item. If so, the peer gets nothing more until it is
+    /// upgraded.
     package private(set) var isOutdated = false
 
     package init() {}
@@ -44,8 +47,8 @@ package struct RecordPush {
     /// Whether items that were read are waiting to be sent.
     package var hasPrepared: Bool { !prepared.isEmpty }
 
-    /// Starts or restarts the push after the positions that the peer has reported. Records come from memory if all the
-    /// missing ones are still there, and from the log otherwise.
+    /// Starts or restarts the push after the positions that the peer has reported. If all the records that the peer
+    /// lacks are still in memory, they are sent from there. Otherwise they are read from the log.
     ///
     /// - Returns: the local sequence number up to which the peer has this node's records.
     package mutating func start(from vector: VersionVector, of own: Origin, tail: RecordTail) -> UInt64 {
@@ -55,7 +58,7 @@ package struct RecordPush {
         after = positions.isEmpty ? [UInt64](repeating: 0, count: Slot.count) : positions
         preparedThrough = 0
         leavesOut = false
-        // Unsent messages of memory topics may already have been evicted from the tail, and the log cannot supply them.
+        // Unsent messages of memory topics may already have been evicted from memory, and they are never in the log.
         // Send all high watermarks, so that the peer can detect the gaps.
         hasPassedOver = true
         if zip(after, tail.positionsBefore).allSatisfy({ $0 >= $1 }) {
@@ -82,7 +85,7 @@ package struct RecordPush {
 
     /// Fills a frame with the items that were read, and then with this node's records from memory.
     ///
-    /// - Returns: true if the frame stays empty because there is nothing left to send up to ``through``.
+    /// - Returns: true if the frame stays empty because all records up to ``through`` have been sent or skipped.
     package mutating func fill(_ body: inout FrameBody, from tail: RecordTail, interest: inout PeerInterest) -> Bool {
         while !body.isFull, let item = prepared.first {
             guard item.needs <= body.version else {
@@ -94,8 +97,8 @@ package struct RecordPush {
             if prepared.isEmpty { prepared = [] }  // Releases the memory.
         }
         guard prepared.isEmpty else { return false }
-        // Advance `through` only after all prepared items are sent. Otherwise, a peer that has synced some of them
-        // would count as having them all.
+        // Advance `through` only after all prepared items are sent. Otherwise, this node would assume that the peer has
+        // all the items when it has synced only some.
         through = max(through, preparedThrough)
         return fillFromMemory(&body, from: tail, interest: &interest)
     }
@@ -110,8 +113,8 @@ package struct RecordPush {
             hasPassedOver = true
             return false
         }
-        // Allow a deferred sync only if the frame is still empty. Items already in it may be records from the log that
-        // a publisher is waiting for.
+        // Let the peer delay its sync only if the frame is still empty. If the frame already has items, they may be
+        // records from the log, and a publisher may be waiting for their sync.
         var mayDeferSync = body.isEmpty && body.version >= WireVersions.deferredSyncs
         while position < tail.end, !body.isFull {
             let entry = tail[position]
@@ -138,8 +141,8 @@ package struct RecordPush {
         return body.isEmpty && !isOutdated
     }
 
-    /// Returns the high watermarks to send for the topics that the peer follows. Normally these are the ones that
-    /// changed since the last call. If messages may have been skipped, all are returned.
+    /// Returns the high watermarks to send for the topics that the peer follows. Normally, only the watermarks that
+    /// changed since the last call are returned. If messages may have been skipped, all watermarks are returned.
     package mutating func takeHighWatermarks(_ interest: inout PeerInterest, ledger: any ReplicaLedger)
         -> [HighWatermark]
     {
@@ -157,8 +160,8 @@ package struct RecordPush {
 
     /// The next part of the log to read; nil if a read is running or the records come from memory.
     package mutating func nextRead(of own: Origin, byteLimit: Int, at now: MonotonicTime) -> JournalRead? {
-        // Wait for reads from before the restart to finish. The log answers in any order, so the result of a new read
-        // could be mistaken for a stale one and ignored.
+        // Wait until the reads that started before the push restarted have finished. Reads can finish in any order, so
+        // the result of a new read could be mistaken for the result of an old read and be ignored.
         guard case .log(let from, false) = source, staleReads == 0, now >= heldUpUntil else { return nil }
         source = .log(from: from, isReading: true)
         return JournalRead(origin: own, from: from, after: after, byteLimit: byteLimit)
@@ -167,8 +170,8 @@ package struct RecordPush {
     /// Processes a part of the log. Returns false if the read started before the push restarted.
     ///
     /// - Parameters:
-    ///   - snapshot: returns a snapshot of the registry. It is sent first if some system records are no longer in the
-    ///     log.
+    ///   - snapshot: returns a snapshot of the registry (the cluster metadata). The snapshot is sent first if some
+    ///     metadata records are no longer in the log.
     ///   - pause: how long to wait before damaged records are read again.
     package mutating func prepare(
         _ chunk: JournalChunk, snapshot: () -> [LaneItem], tail: RecordTail, pause: Duration, at now: MonotonicTime
@@ -177,8 +180,9 @@ package struct RecordPush {
         if chunk.needsSnapshot { prepared += snapshot() }
         prepared += chunk.items(beyond: &after)
         if chunk.isHeldUp { heldUpUntil = now + pause }
-        // After skipping a superseded record, report no progress until the end of the log. Otherwise, that record could
-        // count as replicated while the peer has neither the record nor its replacement.
+        // The read may skip a record that a newer record has replaced. After that, do not advance `preparedThrough`
+        // until the end of the log. Otherwise, the skipped record could count as replicated although the peer has
+        // neither that record nor the newer record.
         leavesOut = !chunk.isAtEnd && (chunk.leavesOut || leavesOut)
         if !leavesOut { preparedThrough = chunk.next - 1 }
         // Switch to memory only at the end of the log. Only the log knows which positions no longer exist.
@@ -209,14 +213,14 @@ package struct RecordPush {
 extension JournalChunk {
     /// The items that a peer lacks.
     ///
-    /// - Parameter positions: the last position in each slot that the peer has or was sent. It is advanced past the
-    ///   returned items.
+    /// - Parameter positions: for each slot (hash bucket of topics), the last position that the peer has or that was
+    ///   sent to it. The positions are advanced past the returned items.
     func items(beyond positions: inout [UInt64]) -> [LaneItem] {
         var lacking: [LaneItem] = []
         for item in items {
             switch item {
             case .record(let record):
-                // If the read started before the lane restarted, the peer may have some of the records already.
+                // If the read started before the push restarted, the peer may have some of the records already.
                 guard record.position > positions[Int(record.slot.index)] else { continue }
                 positions[Int(record.slot.index)] = record.position
                 lacking.append(.record(record))

@@ -9,12 +9,12 @@ package struct RecordTail {
     private let limit: Int
     /// How many records were removed.
     package private(set) var base = 0
-    /// All of this node's records from this local sequence number on are in memory.
+    /// The local sequence number from which all of this node's records are still in memory.
     package private(set) var coveredFrom: UInt64
     /// The local sequence number of the newest record.
     package private(set) var lastSequence: UInt64
-    /// For each slot, the last position that is no longer in memory. A peer that has not reached it must be served from
-    /// the log.
+    /// For each slot (hash bucket of topics), the last position that is no longer in memory. A peer that has not
+    /// reached this position gets its records from the log.
     package private(set) var positionsBefore: [UInt64]
 
     package init(limit: Int, coveredFrom: UInt64, positions: [UInt64]) {
@@ -36,8 +36,8 @@ package struct RecordTail {
         while bytes > limit, records.count > 1 { dropFirst() }
     }
 
-    /// The index of the first record with at least this local sequence number; nil if such records were removed
-    /// already.
+    /// The index of the first record whose local sequence number is at least `sequence`; nil if records in that range
+    /// have already been removed.
     package func index(from sequence: UInt64) -> Int? {
         guard sequence >= coveredFrom else { return nil }
         var low = 0

@@ -1,15 +1,15 @@
 import Model
 
-/// The sending side of a lane, using go-back-N. Frames are numbered from 1 and kept until the peer has received them. A
-/// lost frame is resent together with all later frames.
+/// The sending side of a connection to a peer, using go-back-N. Frames are numbered from 1 and kept until the peer has
+/// received them. A lost frame is resent together with all later frames.
 package struct SendWindow {
     /// The number of the next frame.
     package private(set) var nextSequence: UInt64 = 1
     /// Sent frames that the peer has not received yet, oldest first.
     private var unreceived: [SentFrame] = []
     package private(set) var unreceivedBytes = 0
-    /// Sent frames that the peer has not synced yet. After each frame, the peer has all of this node's records up to
-    /// `ownThrough`.
+    /// Sent frames that the peer has not synced yet. Once the peer has received a frame, it has all of this node's
+    /// records up to `ownThrough`.
     private var unsynced: [(sequence: UInt64, ownThrough: UInt64)] = []
     private var received: UInt64 = 0
     private var durable: UInt64 = 0
@@ -95,7 +95,7 @@ package struct SendWindow {
         unreceived.count >= frames && silence(at: now) >= time
     }
 
-    /// Whether the peer has received all frames, and at least `time` has passed since the last one.
+    /// Whether the peer has received all frames, and its last new acknowledgement is at least `time` old.
     package func isIdle(for time: Duration, at now: MonotonicTime) -> Bool {
         unreceived.isEmpty && now - lastReceipt >= time
     }
@@ -110,8 +110,8 @@ package struct SendWindow {
         return unreceived.prefix(isProbe ? 1 : .max).map { ($0.sequence, $0.body) }
     }
 
-    /// Withdraws the returnable peer messages from all unacknowledged frames, so that they can go back to their
-    /// senders.
+    /// Removes peer messages from all unacknowledged frames, so that the messages can go back to their senders. Applies
+    /// only to messages whose ``ReturnPolicy`` allows it.
     package mutating func returnUndeliverable() -> [Envelope] {
         var returned: [Envelope] = []
         for index in unreceived.indices where !unreceived[index].returnable.isEmpty {
@@ -121,8 +121,10 @@ package struct SendWindow {
         return returned
     }
 
-    /// Resets the peer's sync progress when the push restarts. Acknowledgements of frames sent before the restart no
-    /// longer advance it, because the peer may lack earlier records.
+    /// Resets `ownDurable`, which says how far the peer has synced this node's records. Called when the push restarts.
+    ///
+    /// Acknowledgements of frames from before the restart no longer advance `ownDurable`, because the peer may lack
+    /// records that precede those frames.
     package mutating func restart(ownDurable: UInt64) {
         unsynced = unsynced.map { ($0.sequence, 0) }
         self.ownDurable = ownDurable
@@ -151,8 +153,8 @@ private struct SentFrame {
         returnable = body.returnable
     }
 
-    /// Removes the peer messages from the body. If the peer has the frame already, it ignores the retransmission.
-    /// Otherwise, it never sees these peer messages.
+    /// Removes the peer messages from the body, so that a retransmission of the frame does not contain them. If the
+    /// peer has already received the frame, it ignores the retransmission. If not, it never sees these messages.
     ///
     /// - Returns: how many bytes shorter the body is.
     mutating func removeEnvelopes() -> Int {

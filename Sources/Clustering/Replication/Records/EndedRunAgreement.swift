@@ -1,13 +1,15 @@
 import Model
 
-/// Determines which ended runs (past epochs of a node) are final. A run is final when no node will receive any more of
-/// its records.
+/// Determines which ended runs are final. A run is the time from one start of a node until its process ends. An ended
+/// run is final when no node will receive any more of its records.
 ///
-/// Each start of a node begins a new run with its own journals, and only that node writes to them. Once all members
-/// have the same records of an ended run, no more can arrive. Then a single cursor entry can represent this run and all
-/// earlier ones.
+/// Each run writes its own sequences of records, and no other run adds to them. So once all members have the same
+/// records of an ended run, no more can arrive.
+///
+/// This keeps the cursors of clients short. A cursor normally has one entry for each run, but a single entry can
+/// represent a final run and all earlier runs of the same node.
 package struct EndedRunAgreement {
-    /// The ended runs from which no more records are expected.
+    /// The ended runs (past processes of nodes) from which no more records are expected.
     package private(set) var runs = EndedRuns()
     /// The digest that was last compared, and whether all members agreed on it.
     private var compared: (digest: UInt64, isComplete: Bool)?
@@ -17,10 +19,11 @@ package struct EndedRunAgreement {
     /// What a reachable peer has reported.
     package struct Peer {
         package let node: NodeID
-        /// Whether the peer has reported its current run and supports cursor entries for ended runs. An older build
-        /// would misread such an entry and resend messages that the client already has.
+        /// Whether the peer can take part in the agreement. The peer must have reported its current process, and must
+        /// support cursor entries that cover several ended runs. An older build would misread these entries, and resend
+        /// messages that the client already has.
         package let canAgree: Bool
-        /// The digest on which the peer agrees with this node, and since when.
+        /// The digest that both the peer and this node have, and the time since which their digests have matched.
         package let agreement: (digest: UInt64, since: MonotonicTime)?
 
         package init(node: NodeID, canAgree: Bool, agreement: (digest: UInt64, since: MonotonicTime)?) {
@@ -32,16 +35,17 @@ package struct EndedRunAgreement {
 
     package init() {}
 
-    /// Compares this node's records of ended runs with those of the reachable peers.
+    /// Checks whether the reachable peers have the same records of ended runs (past processes) as this node.
     ///
     /// - Parameters:
-    ///   - digest: this node's hash of the journals of ended runs.
-    ///   - members: all other members in the registry.
-    ///   - isAlone: whether this node is configured to join a cluster but has not met a peer yet, and so cannot know
-    ///     which records the peers have.
+    ///   - digest: a hash of this node's positions in the ended runs.
+    ///   - members: all other members of the cluster.
+    ///   - isAlone: whether this node is configured to join a cluster but has not met a peer yet. In that case, it
+    ///     cannot know which records the peers have.
     ///   - interval: how long all members must have agreed.
-    /// - Returns: whether the peers agree with this node, and the digest or the completeness of the agreement has
-    ///   changed. If so, ``update(_:through:)`` must be called.
+    /// - Returns: true if the reachable peers agree with this node and the agreement has changed. The agreement has two
+    ///   parts: the digest, and whether all members agree. If the result is true, the caller must call
+    ///   ``update(_:through:)``.
     package mutating func compare(
         _ digest: UInt64, with peers: [Peer], members: Set<NodeID>, isAlone: Bool, interval: Duration,
         at now: MonotonicTime
@@ -61,7 +65,7 @@ package struct EndedRunAgreement {
         return true
     }
 
-    /// Stores, for each node, the newest ended run that the peers agree on.
+    /// Stores, for each node, the newest ended run (past process) that the peers agree on.
     ///
     /// - Parameter sequence: the local sequence number up to which these runs are synced on this node.
     /// - Returns: whether ``runs`` has changed.

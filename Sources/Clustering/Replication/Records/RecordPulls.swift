@@ -1,7 +1,9 @@
 import Model
 
-/// Tracks the running pulls: for each origin, which peer this node has asked for its records. Pulling is needed when an
-/// origin cannot push, because its run has ended or it is unreachable. Each origin is pulled from one peer at a time.
+/// Tracks the running pulls. A pull is a request to a peer for the records of one origin (the process that wrote them).
+///
+/// Normally, an origin pushes its records itself. A pull is needed when the origin has ended or is unreachable. Each
+/// origin is pulled from one peer at a time.
 package struct RecordPulls {
     private struct Pull {
         let holder: NodeID
@@ -14,10 +16,10 @@ package struct RecordPulls {
 
     package init() {}
 
-    /// Whether an origin's records are being pulled.
+    /// Whether this node is pulling the records of an origin (the process that wrote them).
     package func isPulling(_ origin: Origin) -> Bool { pulls[origin] != nil }
 
-    /// Starts to pull an origin's records from a peer.
+    /// Starts to pull the records of an origin (the process that wrote them) from a peer.
     package mutating func startPull(_ origin: Origin, from holder: NodeID, at now: MonotonicTime) {
         pulls[origin] = Pull(holder: holder, lastRecord: now)
     }
@@ -29,8 +31,8 @@ package struct RecordPulls {
         pulls[origin]!.hasBroughtRecords = true
     }
 
-    /// Ends a pull, because the peer has sent everything that it has. If the peer had no new records, the pull stays
-    /// open for `pause`. This delays the request to the next peer.
+    /// Ends a pull, because the peer has sent everything that it has. If the peer had no new records, the pull ends
+    /// only after `pause`, so that the next peer is not asked immediately.
     ///
     /// - Returns: whether the pull has ended.
     package mutating func finished(

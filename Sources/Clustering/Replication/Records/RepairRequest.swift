@@ -7,7 +7,7 @@ struct RepairRequest {
     private(set) var pieces: [Piece]
     /// When the request was added.
     let since: MonotonicTime
-    /// Whether the log was told that some records may be on nodes that do not answer.
+    /// Whether this node has reported to its log that the missing records may exist only on unreachable nodes.
     var isUnavailable = false
 
     /// Missing positions, and the nodes that do not have them.
@@ -51,7 +51,7 @@ struct RepairRequest {
         pieces.contains { piece in nodes.contains { !piece.refused.contains($0) } }
     }
 
-    /// The first missing range for which the node has not answered yet.
+    /// The first missing range about which the node has not answered yet.
     func next(for node: NodeID) -> AbsentRun? {
         guard let piece = pieces.first(where: { !$0.refused.contains(node) }) else { return nil }
         return AbsentRun(

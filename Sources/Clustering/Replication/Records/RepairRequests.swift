@@ -3,14 +3,14 @@ import Model
 /// Recovers records that this node's log has lost to damage.
 ///
 /// Each peer is asked for one range at a time. A request ends when all its records have arrived, or when every node
-/// that may have them has answered. Recovered records go directly to the log, because the sequencer would ignore them
-/// as already known.
+/// that may have them has answered. Recovered records go directly to the log. They bypass the sequencer, which has seen
+/// their positions before and would ignore them as duplicates.
 package struct RepairRequests {
     private var requests: [RepairRequest] = []
     /// Records that have arrived but were not passed to the log yet.
     private var recovered: [Record] = []
-    /// The range that each peer was asked for. `at` is when the peer last sent a missing record or, if it has sent
-    /// none, when it was asked.
+    /// The range that each peer was asked for. `at` starts as the time of the request, and is updated whenever the peer
+    /// sends a missing record.
     private var asked: [NodeID: (run: AbsentRun, at: MonotonicTime)] = [:]
 
     package init() {}
@@ -53,8 +53,8 @@ package struct RepairRequests {
         }
     }
 
-    /// Forgets what a peer was asked and what it answered, because the peer has restarted or its lane was closed. The
-    /// peer may have different records now.
+    /// Forgets what a peer was asked and what it answered, because the peer has restarted or the connection to it was
+    /// closed. The peer may have different records now.
     package mutating func forget(_ peer: NodeID) {
         asked[peer] = nil
         for index in requests.indices { requests[index].forgetAnswers(of: peer) }
@@ -99,8 +99,10 @@ package struct RepairRequests {
         if let last = asked[peer], now - last.at >= timeout || !isReachable { asked[peer] = nil }
     }
 
-    /// Returns the next range to request from a peer, and marks it as requested. Returns nil if the peer has not
-    /// answered the last request, or if every range that it might hold is already being requested from other peers.
+    /// Returns the next range to request from a peer, and marks the range as requested.
+    ///
+    /// Returns nil if the peer has not answered the last request. Also returns nil if no range is left for this peer. A
+    /// range is skipped while another peer is being asked for it.
     package mutating func next(for peer: NodeID, at now: MonotonicTime) -> AbsentRun? {
         guard asked[peer] == nil else { return nil }
         for request in requests {

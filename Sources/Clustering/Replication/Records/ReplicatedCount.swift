@@ -1,12 +1,12 @@
 import Model
 
 /// Finds which of this node's records are on enough nodes to count as `replicated`. A record must be synced on a
-/// majority of the configured replicas. If the cluster has fewer members than replicas, a majority of the members is
-/// enough.
+/// majority of the configured replicas. If the cluster has fewer members than that configured number, a majority of the
+/// members is enough.
 package struct ReplicatedCount {
     private let replicas: Int
     private let minimumMembers: Int
-    /// The number of members in the registry, at least 1.
+    /// The number of cluster members according to the replicated metadata, at least 1.
     private var members: Int
     /// Nodes that an operator removed. Their copies do not count.
     package private(set) var removed: Set<NodeID> = []
@@ -15,7 +15,7 @@ package struct ReplicatedCount {
 
     /// - Parameters:
     ///   - replicas: the intended number of nodes that store each record.
-    ///   - minimumMembers: the minimum number of members to assume, whatever the registry says.
+    ///   - minimumMembers: the minimum number of members to assume, even if the replicated metadata lists fewer.
     package init(replicas: Int, minimumMembers: Int, members: Int) {
         self.replicas = replicas
         self.minimumMembers = minimumMembers

@@ -3,16 +3,18 @@ import Model
 
 /// Tracks which records this node has synced to disk, and which are still pending.
 package struct SyncedRecords {
-    /// The last synced position of every journal.
+    /// The last synced position of every journal (the records of one process for one group of topics).
     package private(set) var vector: VersionVector
     /// The last synced local sequence number.
     package private(set) var through: UInt64
     private var unsynced = Deque<(sequence: UInt64, origin: Origin, slot: Slot, position: UInt64, bytes: Int)>()
     /// The approximate size of the unsynced records, in bytes.
     package private(set) var unsyncedBytes = 0
-    /// Ranges of skipped positions. Each is applied to `vector` once the log is synced up to its `sequence`.
+    /// Ranges of positions that no longer exist and are skipped. `vector` advances past a range once the log is synced
+    /// up to the `sequence` of that range.
     private var absent: [(sequence: UInt64, run: AbsentRun)] = []
-    /// When the disk last made progress, or when records arrived after an idle period. Used to detect a stall.
+    /// When the disk last finished a sync. If nothing was waiting for a sync, the time is reset when new records
+    /// arrive. Used to detect a stalled disk.
     private var lastSync = MonotonicTime.zero
 
     /// Initializes the state from the contents of the log at startup.

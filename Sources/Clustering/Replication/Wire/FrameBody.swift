@@ -1,19 +1,20 @@
 import Model
 
-/// The items of a frame that is being written. Items that are too large for the bus are refused.
+/// The items of a frame that is being written. Items that are too large for any frame are refused.
 package struct FrameBody {
-    // Most bodies stay empty, so the first item allocates the memory.
+    // Starts without capacity, because most bodies stay empty. Memory is allocated for the first item.
     private var writer = ByteWriter(reservingCapacity: 0)
-    /// The version of the lane format in which the items are encoded.
+    /// The version of the wire format in which the items are encoded.
     package let version: UInt8
     /// The maximum size of an item, in bytes.
     private let itemLimit: Int
     /// The sizes of the refused items, in bytes.
     package private(set) var refused: [Int] = []
-    /// The peer messages that can be withdrawn until the peer has received the frame.
+    /// The peer messages in this body that may go back to their senders, as long as the peer has not received the
+    /// frame.
     package private(set) var returnable: [SentEnvelope] = []
 
-    /// - Parameter frameLimit: the largest frame that the bus carries, in bytes.
+    /// - Parameter frameLimit: the maximum size of a frame between two nodes, in bytes.
     package init(version: UInt8, frameLimit: Int) {
         self.version = version
         itemLimit = Self.itemLimit(frameLimit: frameLimit)
@@ -40,8 +41,10 @@ package struct FrameBody {
         returnable.append(SentEnvelope(range: start..<writer.bytes.count, envelope: envelope))
     }
 
-    /// Appends an item. If it is too large for any frame, adds its size to ``refused`` instead. The position of an
-    /// oversized record is sent as absent, so that the peer can accept the records after it.
+    /// Appends an item. If the item is too large for any frame, adds its size to ``refused`` instead.
+    ///
+    /// In place of a record that is too large, the frame says that the record's position no longer exists. The peer can
+    /// then accept the records that follow.
     package mutating func append(_ item: LaneItem) {
         precondition(!isFull, "an item begins below the target")
         if isEmpty { writer = ByteWriter(reservingCapacity: 512) }

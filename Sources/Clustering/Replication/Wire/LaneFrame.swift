@@ -1,12 +1,12 @@
 import Model
 
-/// A frame of a lane: the unit in which two nodes exchange data over the bus.
+/// A frame: the unit in which two nodes exchange data over their replication connection (lane).
 ///
 /// Layout: version u8, sequence varint (0 for a frame that is never resent), `received`, `durable` and `credit` as
 /// varints, then the items. Each item has a kind u8 and its fields. The underlying connection delivers whole, encrypted
 /// frames that belong to one session between two processes.
 package struct LaneFrame: Sendable {
-    /// The highest version of the lane format that this build supports. Two nodes agree on a version when they open a
+    /// The highest version of the wire format that this build supports. Two nodes agree on a version when they open a
     /// session (``WireVersions``).
     package static let formatVersion = WireVersions.spoken.highest
     /// The size at which a frame counts as full, in bytes.
@@ -14,15 +14,15 @@ package struct LaneFrame: Sendable {
     /// The maximum size of everything before the items, in bytes: the version and four varints.
     static let maximumHeaderBytes = 41
 
-    /// The version of the lane format in which the frame is encoded.
+    /// The version of the wire format in which the frame is encoded.
     package var version: UInt8
     /// The number of the frame in its session: 1, 2, 3 and so on. A frame with number 0 is not resent if it is lost.
     package var sequence: UInt64
-    /// The number of the last frame that this frame's sender has received in order.
+    /// Acknowledges receipt: the number of the last frame that has arrived in order from the other node.
     package var received: UInt64
-    /// The number of the last frame whose records this frame's sender has all synced.
+    /// Acknowledges a sync: the number of the last frame from the other node whose records are all synced.
     package var durable: UInt64
-    /// How many bytes this frame's receiver may send, counted from the end of frame number `received`.
+    /// Flow control: how many bytes the other node may send after the frame with the number `received`.
     package var credit: UInt64
     package var items: [LaneItem]
 
@@ -38,8 +38,8 @@ package struct LaneFrame: Sendable {
         self.items = items
     }
 
-    /// Whether the frame contains only messages of disk topics. The receiver will soon report their sync, so it needs
-    /// no separate frame to report their arrival.
+    /// Whether the frame contains only messages of disk topics. The receiver will soon acknowledge that it has synced
+    /// them. So it does not need to acknowledge their arrival separately.
     var hasOnlyDiskMessages: Bool {
         items.allSatisfy { item in
             switch item {

@@ -1,7 +1,7 @@
 import Model
 
-// The size of a frame is limited, but lists that a node sends can be longer. So long lists are split into several
-// items. Each part is valid by itself, so peers with any supported version understand it.
+// Splits long lists into several items, because the size of a frame is limited. Each part is a valid item by itself, so
+// peers with any supported version understand it.
 extension LaneItem {
     /// The approximate size of a part in bytes, for lists that the peer reassembles.
     static let partBytes = 32_768
@@ -9,8 +9,8 @@ extension LaneItem {
     /// lists fit into one item.
     static let wholeBytes = 1_024 * 1_024
 
-    /// The changes that turn version `base` of the sender's interest into `version`. If `base` is 0, they replace
-    /// everything.
+    /// The changes that turn version `base` of the sender's interest (its subscribed filters) into `version`. If `base`
+    /// is 0, they replace everything.
     ///
     /// Only the last part contains the new version. So the peer confirms the version only after all parts have arrived.
     static func interest(
@@ -18,7 +18,8 @@ extension LaneItem {
     ) -> [LaneItem] {
         let changes = removed.map { (filter: $0, isAdded: false) } + added.map { (filter: $0, isAdded: true) }
         let parts = parts(changes, of: partBytes) { $0.filter.text.utf8.count + 2 }
-        // Earlier parts carry the version from before the change, so confirming them does not confirm any new filter.
+        // All parts except the last carry the old version. So if the peer confirms one of these parts, the new filters
+        // do not count as confirmed yet.
         let partial = base == 0 ? LocalInterest.emptyVersion : base
         return parts.enumerated().map { number, part in
             .interest(
@@ -27,7 +28,8 @@ extension LaneItem {
         }
     }
 
-    /// The answer to a version of the peer's interest. Only the last part contains the version.
+    /// The items that confirm a version of the peer's interest (its subscribed filters). Only the last part contains
+    /// the version.
     static func interestTaken(version: UInt64, highWatermarks: [HighWatermark]) -> [LaneItem] {
         let parts = parts(highWatermarks, of: partBytes) { $0.topic.text.utf8.count + 34 }
         return parts.enumerated().map { number, part in
@@ -35,15 +37,16 @@ extension LaneItem {
         }
     }
 
-    /// The items that start a session: this node's vector, split into parts. The first part says how much of the peer's
-    /// newest journals this node has, so the peer knows where to resume pushing. The peer uses all parts to decide what
-    /// to pull.
+    /// The items that start a session. They contain the last positions that this node has synced, split into parts.
+    ///
+    /// The first part has the positions of the peer's own newest records, so the peer knows where to resume pushing.
+    /// The peer uses all parts to decide what to pull.
     static func start(_ vector: VersionVector, epoch: Epoch, to peer: NodeID) -> [LaneItem] {
         let parts = vector.parts(of: wholeBytes, startingWith: peer)
         return [.start(parts[0], epoch: epoch)] + parts.dropFirst().map { .vector($0) }
     }
 
-    /// The last synced position of every journal.
+    /// The last synced position of every journal (the records of one process for one group of topics).
     static func vector(_ vector: VersionVector, to peer: NodeID) -> [LaneItem] {
         vector.parts(of: wholeBytes, startingWith: peer).map { .vector($0) }
     }

@@ -2,26 +2,33 @@ import Model
 
 /// An item in a frame.
 package enum LaneItem: Sendable {
-    /// Starts a session. Contains the last synced position of every journal, and the sender's current epoch.
+    /// Starts a session. Contains the last positions that the sender has synced, and the epoch that identifies the
+    /// sender's process.
     case start(VersionVector, epoch: Epoch)
-    /// A record: the sender's own, one that the peer has pulled, or one from a snapshot of the registry.
+    /// A record. The sender wrote it, or the receiver has pulled it, or it is part of a snapshot of the cluster
+    /// metadata.
     case record(Record)
     /// Positions that no longer exist.
     case absent(AbsentRun)
-    /// The last synced position of every journal. A node sends it when the peer's digest differs from its own.
+    /// The last positions that the sender has synced. A node sends them when the peer's digest (a hash of these
+    /// positions) differs from its own.
     case vector(VersionVector)
-    /// Requests an origin's records after these positions, indexed by slot.
+    /// Requests the records that one process (the origin) wrote after these positions. There is one position for each
+    /// slot (hash bucket of topics).
     case pull(Origin, after: [UInt64])
-    /// Ends a pull. If the peer still lacks records, it asks again.
+    /// Ends a pull. If the receiver still lacks records, it asks again.
     case pulled(Origin)
-    /// A heartbeat. `digest` is a hash of the sender's positions in journals whose origin is not pushing. `interest`
-    /// and `presence` are the versions of the receiver's announcements that have reached the sender.
+    /// A heartbeat.
+    ///
+    /// `digest` is a hash of the sender's positions, for those records whose writer is not pushing them. The receiver
+    /// announces its subscribed filters and its presence with version numbers. `interest` and `presence` are the
+    /// versions that have reached the sender.
     case pulse(digest: UInt64, interest: UInt64, presence: UInt64?)
-    /// The changes that turn version `base` of the sender's interest into `version`. If `base` is 0, they replace
-    /// everything.
+    /// The changes that turn version `base` of the sender's interest (its subscribed filters) into `version`. If `base`
+    /// is 0, they replace everything.
     case interest(base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter])
-    /// Confirms this version of the receiver's interest. Contains the high watermarks of the memory topics that the
-    /// sender now starts to forward.
+    /// Confirms this version of the receiver's interest (its subscribed filters). Contains the high watermarks of the
+    /// memory topics that the sender now starts to forward.
     case interestTaken(version: UInt64, highWatermarks: [HighWatermark])
     /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out. A count of 0
     /// means that this item continues the previous one.
@@ -42,14 +49,14 @@ package enum LaneItem: Sendable {
     /// A message from one of the sender's event loops to the receiver's event loop with this number. Only event loops
     /// can decode it.
     case peerMessage(loop: Int, [UInt8])
-    /// Requests records that the sender has lost to log damage.
+    /// Requests records that the sender has lost because its log is damaged.
     case repair(AbsentRun)
     /// Ends the answer to a repair request. The sender has sent all the records that it holds in this range.
     case repaired(AbsentRun)
     /// The time on the sender's clock.
     case clock(WallTime)
-    /// Ends a frame and signals that no publisher is waiting for its records. The receiver may batch them into a later
-    /// sync.
+    /// Ends a frame and signals that no publisher is waiting for its records. The receiver may sync the records later,
+    /// together with others.
     case deferSync
 }
 
@@ -59,7 +66,7 @@ extension LaneItem {
         if case .start = self { true } else { false }
     }
 
-    /// The lowest version of the lane format that supports the item.
+    /// The lowest version of the wire format that supports the item.
     var needs: UInt8 {
         switch self {
         case .record(let record): record.needs
@@ -81,7 +88,7 @@ extension LaneItem {
 }
 
 extension Record {
-    /// The lowest version of the lane format that supports the record.
+    /// The lowest version of the wire format that supports the record.
     var needs: UInt8 {
         switch body {
         case .departure: WireVersions.departures

@@ -3,7 +3,7 @@ import Model
 // Each item is encoded as its kind, followed by its fields.
 
 extension LaneItem {
-    /// Encodes the item in a version of the lane format that supports it.
+    /// Encodes the item in a version of the wire format that supports it.
     func encode(into writer: inout ByteWriter, version: UInt8) {
         switch self {
         case .start(let vector, let epoch):
@@ -32,7 +32,7 @@ extension LaneItem {
             writer.u8(6)
             writer.origin(origin)
         case .pulse(let digest, let interest, let presence):
-            // Version 2 has a pulse without presence.
+            // In version 2, a heartbeat has no presence version.
             writer.u8(version < WireVersions.presence ? 7 : 17)
             writer.u64(digest)
             writer.varint(interest)
