@@ -4,17 +4,18 @@ import JSON
 /// Decides which messages a client may send before it authenticates: the authentication messages themselves, and a few
 /// harmless ones.
 ///
-/// Every other message is refused. Only its envelope is parsed, so that the refusal can carry the client's `id`.
+/// Every other message is refused. Only the outer JSON object (the envelope) of such a message is parsed, so that the
+/// refusal can carry the client's `id`.
 package struct AuthenticationGate: Sendable {
     /// The size limit of a message before authentication: 20 KiB, enough for the longest accepted token (16 KiB).
     package static let messageLimit = 20_480
     /// The maximum total size of the text messages that a client sends before it authenticates: 256 KiB.
     package static let totalLimit = 262_144
-    /// A gate that lets all messages pass. It is for conversations that check authentication themselves. The size
-    /// limits still apply.
+    /// A gate that lets all messages pass. It is for protocols that check authentication themselves. The size limits
+    /// still apply.
     static let open = AuthenticationGate(key: "", allowed: [])
 
-    /// The size limit of a message at this gate in bytes.
+    /// The size limit in bytes of a message from a client that has not authenticated.
     package let byteLimit: Int
     /// The key in the envelope that holds the message's type, such as `method`.
     private let key: StaticString
@@ -27,7 +28,8 @@ package struct AuthenticationGate: Sendable {
         self.allowed = allowed
     }
 
-    /// Returns a request that refuses the message if it requires authentication. Returns nil if the message may pass.
+    /// Checks a message from a client that has not authenticated. Returns nil if the message is allowed. Otherwise
+    /// returns a request that sends the refusal to the client.
     ///
     /// Also returns nil if the message has no valid envelope. The conversation then refuses it in the protocol's
     /// format.

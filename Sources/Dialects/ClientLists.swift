@@ -1,8 +1,8 @@
 import Broker
 import JSON
 
-// Lists from clients are counted before they are parsed, and duplicates are found by hashing. This keeps the cost of a
-// message linear in its length.
+// The length of a list from a client is checked before its elements are parsed, and duplicates are found by hashing.
+// This keeps the cost of a message linear in its length.
 
 extension JSONView {
     /// Returns the array's values. Throws if there are more than `limit`.

@@ -1,8 +1,9 @@
 import Broker
 import Model
 
-/// One client's conversation in one protocol. Its inputs are the client's messages and the broker core's replies and
-/// notices. It turns each input into steps for the connection to carry out. Confined to its event loop.
+/// The protocol handler of one client connection. The handler is also called a conversation. Its inputs are the
+/// client's messages, and the replies and notices of the broker. It turns each input into steps that the connection
+/// carries out. It is used only on the connection's event loop.
 ///
 /// Most protocols translate one to one (a message to requests, a reply to text) and conform to ``TranslatingDialect``.
 package protocol Dialect: AnyObject {
@@ -10,24 +11,26 @@ package protocol Dialect: AnyObject {
     static var name: String { get }
 
     /// How this conversation encodes events. Conversations with equal encodings receive the same bytes, which are
-    /// encoded once. A branch's events are encoded by its ``BranchForm`` instead.
+    /// encoded once. This encoding does not apply to branches (additional sessions on the connection), which each have
+    /// a ``BranchForm``.
     var encoding: EventEncoding { get }
 
     /// The messages that a client may send before it authenticates, if its upgrade request had no token. `nil` if the
     /// upgrade request must include a token.
     var authenticationGate: AuthenticationGate? { get }
 
-    /// Whether a client with invalid credentials is told so in the protocol's own format, and then disconnected (1008).
-    /// If false, the upgrade request fails with an HTTP status.
+    /// How a client with invalid credentials is refused. If true, the client gets an error in the protocol's own
+    /// format, and is then disconnected (1008). If false, the upgrade request fails with an HTTP status.
     var explainsRefusals: Bool { get }
 
     /// Returns the principal with which the session opens, or the reason to refuse the client. Protocols with their own
-    /// credentials can overrule the node.
+    /// credentials can override the node's decision.
     ///
     /// - Parameter verdict: the result of checking the upgrade request's token, cookie and origin.
     func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal>
 
-    /// Translates the WebSocket close code with which the node ends the connection, such as 1012 for a drain.
+    /// Translates the WebSocket close code with which the node ends the connection, such as 1012 when the node is
+    /// drained.
     func closeCode(for code: UInt16, reason: String) -> UInt16
 
     /// Requests that the conversation makes automatically once the client is authenticated, such as an endpoint's
@@ -37,8 +40,11 @@ package protocol Dialect: AnyObject {
     /// The size limit of a client's message in bytes. `nil` means the node's limit.
     var messageLimit: Int? { get }
 
-    /// Whether the dialect keeps its own list of subscriptions, which the client can renew. Such a dialect learns of a
-    /// gap or an ended subscription at once, even if earlier events still wait for a congested client. Default false.
+    /// Whether this protocol handler keeps its own list of subscriptions, and lets the client subscribe again. Default
+    /// false.
+    ///
+    /// If true, the handler is told about a gap or an ended subscription at once, even while events are queued for a
+    /// slow client. If it were told later, it could apply the notice to the client's next subscription.
     var tracksSubscriptions: Bool { get }
 
     /// The default rate limit in requests per second, used if the operator configured none. The node throttles reads
@@ -53,12 +59,14 @@ package protocol Dialect: AnyObject {
     /// closed (1003).
     func steps(forBinary bytes: [UInt8]) -> [DialectStep]?
 
-    /// Returns the steps for a reply. The request came from the connection or from one of its branches.
+    /// Returns the steps for a reply. The request came from the connection or from one of its branches (additional
+    /// sessions).
     func steps(for reply: Reply, to reference: RequestReference) -> [DialectStep]
 
-    /// Returns the steps for a notice, which the core sends without a request.
+    /// Returns the steps for a notice. A notice is a message from the broker that does not answer a request.
     ///
-    /// - Parameter branch: the branch that the notice is for; `nil` for the connection's own session.
+    /// - Parameter branch: the branch (additional session) that the notice is for; `nil` for the connection's own
+    ///   session.
     func steps(for notice: Notice, on branch: BranchID?) -> [DialectStep]
 
     /// Returns the steps to take when the delay of the last ``DialectStep/wake(after:)`` has elapsed.

@@ -5,11 +5,11 @@ import Model
 package enum DialectStep: Sendable {
     /// Run a request in the connection's own session.
     case request(Request)
-    /// Open a branch.
+    /// Open a branch: an additional session on the same connection.
     case open(BranchID, BranchForm)
-    /// Run a request in a branch's session. It counts towards the connection's rate limit.
+    /// Run a request in a branch (an additional session). The request counts towards the connection's rate limit.
     case requestOn(BranchID, Request)
-    /// Close a branch. None of its events are sent after this.
+    /// Close a branch (an additional session). None of its events are sent after this.
     case end(BranchID)
     /// Send a text message.
     case send([UInt8])
@@ -30,12 +30,13 @@ package enum DialectStep: Sendable {
 /// Identifies a branch within its connection.
 ///
 /// A branch is an additional session on the same connection, with the same principal but its own cursors. Some
-/// protocols let a client subscribe to a topic several times, with different filters and start positions. They use one
-/// branch per subscription, so that every event can name the subscription it belongs to.
+/// protocols let a client subscribe to a topic several times, with different filters and start positions. These
+/// protocols use one branch per subscription, so that every event can name the subscription it belongs to.
 package struct BranchID: Hashable, Comparable, Sendable {
     package let rawValue: UInt32
 
-    /// The maximum number of open branches per connection. Each branch may buffer a page of history for a slow client.
+    /// The maximum number of open branches (additional sessions) per connection. Each branch may buffer a page of
+    /// history for a slow client.
     package static let limit = 100
 
     package init(rawValue: UInt32) {

@@ -1,7 +1,7 @@
 import Broker
 import Model
 
-/// What a conversation knows about its node and its connection.
+/// What a protocol handler knows about its node and its connection.
 package struct ConversationContext: Sendable {
     /// The node, shared by all its conversations.
     package let node: Node
@@ -13,7 +13,7 @@ package struct ConversationContext: Sendable {
     /// The limits of one GraphQL request.
     package var graphQL = GraphQLLimits()
     package var centrifugo: (any CentrifugoAuthority)?
-    /// Whether the page that opened the connection may act without a token. True for clients that are not browsers.
+    /// Whether the web page that opened the connection may act without a token. True for clients that are not browsers.
     package var isOriginAllowed = true
 
     /// - Parameter limits: the limits to announce to clients; `nil` to announce none.
@@ -113,8 +113,8 @@ package enum DialectTable {
         bytes.prefix(2).contains { !(0x20..<0x7F).contains($0) && !"\r\n".utf8.contains($0) }
     }
 
-    /// Creates the conversation for plain TCP. If `refusal` is set, the conversation only tells the client why it is
-    /// refused.
+    /// Creates the conversation for plain TCP. If `refusal` is set, the conversation does nothing except tell the
+    /// client why it is refused.
     package static func socket(_ context: ConversationContext, refusal: Refusal?) -> any Dialect {
         MQTTConversation(context, refusal: refusal)
     }

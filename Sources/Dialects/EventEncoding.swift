@@ -9,7 +9,8 @@ package struct EventEncoding: Hashable, Sendable {
     /// The client's options that affect the encoding, such as the fields of a GraphQL subscription. Empty if there are
     /// none.
     private let variant: [UInt8]
-    /// The hash is computed once and stored, because fan-out looks up the encoding of every branch.
+    /// The hash is computed once and stored, because fan-out looks up the encoding of every branch (additional session
+    /// of a connection).
     private let storedHash: Int
     /// Whether events are sent as binary WebSocket messages instead of text messages.
     package let isBinary: Bool
@@ -26,7 +27,8 @@ package struct EventEncoding: Hashable, Sendable {
         self.encode = encode
     }
 
-    /// For conversations that receive no shared events: they have no subscriptions, or only branches.
+    /// The encoding for connections that receive no events in their main session. They have no subscriptions, or they
+    /// subscribe only in branches (additional sessions).
     package static let none = EventEncoding(id: 0) { _ in [] }
 
     package static func == (left: EventEncoding, right: EventEncoding) -> Bool {
@@ -36,7 +38,8 @@ package struct EventEncoding: Hashable, Sendable {
     package func hash(into hasher: inout Hasher) { hasher.combine(storedHash) }
 }
 
-/// How a branch's events are encoded: a shared body, wrapped in a branch-specific head and tail.
+/// How the events of a branch (an additional session on a connection) are encoded. The body is shared with other
+/// receivers. The branch adds its own bytes before and after the body.
 ///
 /// Branches with equal forms get the same text.
 package struct BranchForm: Hashable, Sendable {

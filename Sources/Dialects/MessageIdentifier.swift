@@ -1,6 +1,7 @@
 import Model
 
-/// The id of a message, the same in every protocol: its origin and timestamp in base64url. No two messages share it.
+/// The unique id of a message. It is the same in every protocol. It encodes the origin (the process that wrote the
+/// message) and the timestamp in base64url.
 package enum MessageIdentifier {
     /// The length of an id in bytes.
     package static let length = 32

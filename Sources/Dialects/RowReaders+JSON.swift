@@ -4,7 +4,7 @@ import Model
 
 extension RowDraft.Readers {
     /// Parses the attribute `readers` of a publish: `{"users": […], "groups": […]}`. `null` means everyone who may read
-    /// the table. If the attribute is missing, the row keeps its readers.
+    /// the table. If the attribute is missing, the row's existing list of readers stays unchanged.
     package init(_ view: JSONView?) throws(Refusal) {
         guard let view else {
             self = .kept

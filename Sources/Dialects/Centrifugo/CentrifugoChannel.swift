@@ -6,8 +6,8 @@ struct CentrifugoChannel {
     let name: String
     let topic: TopicName
     let namespace: CentrifugoNamespace
-    /// The users that a user-limited channel lists in its name; nil for other channels. Only these users may read the
-    /// channel without a subscription token.
+    /// The users that are listed in the name of a user-limited channel; nil for other channels. Only these users may
+    /// read the channel without a subscription token.
     private let users: [Substring]?
     /// Whether the topic belongs to a Pusher app.
     private let isReserved: Bool
@@ -23,7 +23,8 @@ struct CentrifugoChannel {
         case subscribe, publish, history, presence
     }
 
-    // Names are split as bytes, because a combining mark after `$`, `:` or `#` must not hide that character.
+    // Splits the name as bytes, not as characters. Swift would merge `$`, `:` or `#` with a following combining mark
+    // into one character, and the separator would not be found.
     init(_ name: String, _ settings: CentrifugoSettings) throws(CentrifugoError) {
         let bytes = name.utf8[...]
         let escaped = bytes.first == UInt8(ascii: "$") ? Self.escapedDollar + Substring(bytes.dropFirst()) : name
@@ -85,8 +86,8 @@ struct CentrifugoChannel {
 
     /// Returns the settings for the channel's topic, which is created when the channel is first used.
     ///
-    /// - Parameter isOwnedByUser: whether the user becomes the topic's owner. An owner can lock others out, so this is
-    ///   only for users whose role lets them create topics.
+    /// - Parameter isOwnedByUser: whether the user becomes the topic's owner. An owner can deny access to other users.
+    ///   So pass true only if the user's role allows creating topics.
     func topicDefaults(isOwnedByUser: Bool) -> TopicDefaults {
         var defaults = TopicDefaults()
         defaults.durability = namespace.history == nil ? .memory : .disk

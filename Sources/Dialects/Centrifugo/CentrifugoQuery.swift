@@ -75,7 +75,8 @@ enum CentrifugoQuery {
     }
 }
 
-/// A client's position in a channel. It corresponds to a ``Bookmark`` if a Roost node issued the epoch.
+/// A client's position in a channel. In Centrifugo's protocol, a position is an offset and an epoch. If a Roost node
+/// issued the epoch, the position corresponds to a ``Bookmark``.
 struct CentrifugoPosition {
     var offset: UInt64
     let epoch: String

@@ -5,8 +5,8 @@ import Model
 package struct CentrifugoSettings: Sendable {
     /// The options of each namespace, by name. Channels without a namespace use the entry with the empty name.
     ///
-    /// nil if the node has no Centrifugo configuration. Then every channel has all features, and the user's roles
-    /// decide what a client may do.
+    /// The value is nil if the node has no Centrifugo configuration. In that case, every channel has all features, and
+    /// the user's roles decide what a client may do.
     package var namespaces: [String: CentrifugoNamespace]?
     /// Channels with this prefix need a subscription token.
     package var privatePrefix = "$"
@@ -24,16 +24,18 @@ package struct CentrifugoSettings: Sendable {
     package var pingInterval = Duration.seconds(25)
     /// How long a client has to answer a ping. Must be less than ``pingInterval``.
     package var pongTimeout = Duration.seconds(8)
-    /// How long a connection stays open after its token has expired. Clients only start to refresh a token when it
-    /// expires.
+    /// How long a connection stays open after its token has expired. This time is needed because clients refresh a
+    /// token only after it has expired.
     package var connectionGrace = Duration.seconds(25)
     /// The minimum time for which a subscription continues after its token has expired.
     package var subscriptionGrace = Duration.seconds(25)
     /// How durably a message must be stored before its publish is answered. Applies to channels with history.
     package var acknowledgement = Acknowledgement.replicated
 
-    /// The user that publishes for the server API and owns the topics of channels. The name starts with `$`, so the
-    /// broker recognizes this user's repeated messages by their message id alone. `idempotency_key` requires this.
+    /// The user that publishes for the server API and owns the topics of channels.
+    ///
+    /// The name starts with `$`. For such users, the broker detects duplicate messages by the message id alone, which
+    /// is what Centrifugo's `idempotency_key` requires.
     package static let serverUser = "$centrifugo"
 
     package init() {}
@@ -44,7 +46,7 @@ package struct CentrifugoSettings: Sendable {
 /// The options of the channels in one namespace.
 package struct CentrifugoNamespace: Sendable {
     package var options: Set<Option> = []
-    /// How much history is kept; nil for none. An unlimited retention means that the node's default applies.
+    /// How much history is kept; nil for none. If the retention sets no limits, the node's default retention applies.
     package var history: Retention?
     /// Whether recovery delivers only the newest publication (`force_recovery_mode: cache`).
     package var recoversNewestOnly = false

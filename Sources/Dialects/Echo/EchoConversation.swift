@@ -2,7 +2,7 @@ import Broker
 
 /// A test endpoint for conformance suites that echoes every message.
 ///
-/// Each message takes the same path as a normal request. It goes to the shard as a `ping` whose request id holds the
+/// Each message takes the same path as a normal request. It goes to the broker as a `ping` whose request id holds the
 /// whole message. The reply returns that id, which the conversation sends to the client. Echoes keep their order and
 /// their type (text or binary).
 package final class EchoConversation: TranslatingDialect {

@@ -1,8 +1,8 @@
 import Broker
 import JSON
 
-/// One request of GraphQL over HTTP (draft of May 2023). It is executed in rounds: the call returns commands, the core
-/// answers them, and so on until the response is complete.
+/// One request of GraphQL over HTTP (draft of May 2023). It is executed in rounds: the call returns commands, the
+/// broker answers them, and so on until the response is complete.
 package struct GraphQLCall: Sendable {
     private var execution: GraphQLExecution
     private var pending: [GraphQLExecution.PendingCommand] = []

@@ -5,8 +5,9 @@ import Model
 /// One client's conversation in GraphQL over WebSocket. Implements the subprotocol `graphql-transport-ws`, with all its
 /// close codes and timeouts.
 ///
-/// Every subscription is a branch. So a client can subscribe to a topic several times, with different start positions.
-/// An event's result is encoded once for all subscriptions with the same document and variables.
+/// Every subscription has its own session on the connection (a branch). So a client can subscribe to a topic several
+/// times, with different start positions. An event's result is encoded once for all subscriptions with the same
+/// document and variables.
 ///
 /// The subprotocol's specification does not define these details:
 /// - The server closes connections with a missing or unknown subprotocol (4406), and those that send a binary message
@@ -23,7 +24,7 @@ package final class GraphQLConversation: Dialect {
     /// The size limit of an operation's id in bytes.
     static let idLimit = 256
 
-    /// There are no shared events: all subscriptions are branches.
+    /// The main session receives no events, because each subscription has its own session (a branch).
     package let encoding = EventEncoding.none
 
     private let context: ConversationContext
@@ -46,8 +47,9 @@ package final class GraphQLConversation: Dialect {
 
     package var authenticationGate: AuthenticationGate? { Self.gate }
 
-    /// Allows every message type, because the subprotocol defines its own close codes for messages sent before
-    /// `connection_ack`. No document is parsed until the server has sent `connection_ack`.
+    /// Lets every message type pass before authentication. This class checks the messages itself, because the
+    /// subprotocol defines its own close codes for messages sent before `connection_ack`. No document is parsed until
+    /// the server has sent `connection_ack`.
     private static let gate = AuthenticationGate(
         key: "type", allowed: ["connection_init", "ping", "pong", "subscribe", "complete"])
 
@@ -63,7 +65,7 @@ package final class GraphQLConversation: Dialect {
         switch message {
         case .initialise(let token): return initialise(token)
         case .ping(let payload):
-            // The ping goes through the core, so that it counts towards the rate limit.
+            // The ping goes through the broker, so that it counts towards the rate limit.
             return [.request(Request(reference: RequestReference(id: payload, method: "ping"), command: .ping))]
         case .pong: return []
         case .subscribe(let id, let payload): return subscribe(id, payload)
@@ -128,7 +130,7 @@ package final class GraphQLConversation: Dialect {
     }
 
     /// Throws if the connection's operations would hold too much memory. Subscriptions have a lower limit, because they
-    /// last longer.
+    /// last longer than queries.
     private func checkSize(adding plan: GraphQLPlan) throws(GraphQLError) {
         let isSubscription = plan.operation.kind == .subscription
         let limit = isSubscription ? GraphQLLimits.subscriptionBytes : GraphQLLimits.unansweredBytes
@@ -238,7 +240,7 @@ package final class GraphQLConversation: Dialect {
             guard operation.wantsNotices else { return [] }
             return [.send(operation.notice("cursor") { GraphQLMessage.cursors([(topic, cursor)], to: &$0) })]
         case .subscriptionEnded(let topic, let refusal):
-            // A wildcard subscription continues with its other topics.
+            // If one topic fails, a wildcard subscription continues with its other topics.
             return operation.follows(exactly: topic) ? fail(id, refusal) : []
         case .figures(let report): return [.send(operation.update(report.figures))]
         case .figuresEnded(let refusal): return fail(id, refusal)

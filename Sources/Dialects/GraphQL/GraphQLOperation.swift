@@ -5,7 +5,7 @@ import Model
 /// One operation of a conversation, from `subscribe` to `complete`.
 struct GraphQLOperation {
     let id: String
-    /// The operation's number in the conversation. It is also the number of its branch.
+    /// The operation's number within the connection. For a subscription, it is also the number of its session (branch).
     let number: UInt32
     /// The command that starts a subscription; `nil` for a query or mutation.
     let source: Command?

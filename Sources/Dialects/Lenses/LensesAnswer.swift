@@ -116,9 +116,10 @@ struct LensesAnswer {
 
     /// Writes `key` and `value`.
     ///
-    /// `key` is written if `*` selected exactly one message key. If a whole message is the only column, `value` is that
-    /// message. Otherwise `value` is an object with one field per column; a column that holds a whole message is
-    /// flattened into that object.
+    /// - `key` is written if `*` selected exactly one message key.
+    /// - If the only column is a whole message, `value` is that message.
+    /// - Otherwise, `value` is an object with one field per column. If a column holds a whole message, the fields of
+    ///   that message become fields of the object.
     private func values(_ row: QueryRow, _ columns: [QueryColumn], to writer: inout JSONWriter) {
         let keys = columns.indices.filter { columns[$0].role == .key }
         if keys.count == 1, row.values[keys[0]] != .null {
@@ -159,8 +160,8 @@ struct LensesAnswer {
 
     /// Returns the name, with a number appended if another column already has it.
     ///
-    /// - Parameter names: the names used so far, each with the last number appended to it. This keeps the search short
-    ///   if a message has thousands of fields with the same name.
+    /// - Parameter names: maps each name used so far to the last number that was appended to it. Remembering the number
+    ///   keeps the search short if a message has thousands of fields with the same name.
     private static func unique(_ name: String, _ taken: Set<String>, _ names: inout [String: Int]) -> String {
         var (unique, number) = (name, names[name] ?? 0)
         while taken.contains(unique) || names[unique] != nil {
@@ -312,7 +313,8 @@ extension LensesAnswer {
         writer.unsigned(value)
     }
 
-    /// Returns the id of a source: the query's id, with the source's index in its last four digits.
+    /// Returns the id of one of the query's sources. It is the query's id, with the last four digits replaced by the
+    /// index of the source.
     private func sourceID(_ index: Int) -> String {
         let digits = String(index, radix: 16)
         return id.dropLast(4) + String(repeating: "0", count: max(0, 4 - digits.count)) + digits

@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// Reads attributes by name and type. Errors name the value that was found and the values that are allowed.
+/// Reads attributes by name and type. An error message states which value was found and which values are allowed.
 struct LiveAttributes {
     let view: JSONView
 
@@ -121,7 +121,7 @@ struct LiveAttributes {
     /// The maximum number of topics in one message, except in `subscribe` and `unsubscribe`.
     static let topicLimit = 100
     /// The maximum number of topics and wildcards in one `subscribe` or `unsubscribe`. It equals the default limit of
-    /// subscriptions per connection. Clients with a higher limit need several messages.
+    /// subscriptions per connection. A client that is allowed more subscriptions must send several messages.
     static let filterLimit = 10_000
 
     static func topic(_ text: String) throws(Refusal) -> TopicName {

@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// A conversation's pending batches: those with outstanding responses.
+/// The batches of one connection that still wait for responses.
 struct LiveBatches {
     /// The maximum number of requests in a batch.
     static let limit = 1_000

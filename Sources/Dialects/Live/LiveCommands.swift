@@ -195,7 +195,8 @@ package enum LiveCommands {
         }
     }
 
-    /// Returns the timestamp and origin encoded in the message id passed as `before`.
+    /// Parses the message id in the attribute `before`. Returns the timestamp and the origin (the writing process) that
+    /// the id contains.
     package static func messagePosition(_ id: String) throws(Refusal) -> Stamp {
         guard let position = MessageIdentifier.stamp(id) else {
             throw .invalidMessage(

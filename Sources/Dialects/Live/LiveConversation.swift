@@ -13,8 +13,8 @@ import Model
 /// - If the client must still authenticate, the session's data has `authenticateWithinMs`. The client must send `auth`
 ///   first, and wait for the response before it sends other requests.
 /// - The response to a message that is not a valid request has the method `""`.
-/// - In a batch every request is answered, so `ack: none` means `accepted`. A request for several topics adds one
-///   response for each topic.
+/// - Every request in a batch is answered, so `ack: none` is treated as `ack: accepted`. A request for several topics
+///   adds one response for each topic.
 /// - An anonymous user's name is `""`.
 package final class LiveConversation: TranslatingDialect {
     package static let name = "Live"
@@ -38,8 +38,8 @@ package final class LiveConversation: TranslatingDialect {
         }
     }
 
-    // The conversation keeps only this part of its context. This saves memory, because even idle connections have a
-    // conversation.
+    // The only part of the context that this object keeps. Dropping the rest saves memory for every connection,
+    // including idle connections.
     private let node: ConversationContext.Node
     private let variant: Variant
     private var batches = LiveBatches()
@@ -112,7 +112,7 @@ package final class LiveConversation: TranslatingDialect {
 }
 
 extension Command {
-    /// This command, with `ack: none` raised to `accepted` if it is a publish.
+    /// A copy of this command that is always answered. For a publish, `ack: none` becomes `accepted`.
     fileprivate var acknowledged: Command {
         guard case .publish(var publish) = self, publish.acknowledgement == .none else { return self }
         publish.acknowledgement = .accepted

@@ -7,8 +7,8 @@ enum LiveCursors {
     /// Parses `since`: `"beginning"`, a cursor (an object or compact text), `{"last": n}`, `{"time": iso}`, or an
     /// object with a cursor for each topic.
     ///
-    /// The two kinds of object differ in their values: a cursor contains numbers, and a per-topic object contains
-    /// cursors.
+    /// A single cursor and a set of per-topic cursors are both objects. Their values tell them apart: a single cursor
+    /// contains numbers, and the set contains cursors.
     static func since(_ attributes: LiveAttributes) throws(Refusal) -> Command.Since? {
         guard let value = try attributes.value("since") else { return nil }
         return try since(value)

@@ -45,8 +45,8 @@ struct LiveMessage {
         attributes = fields[2] ?? .emptyObject
     }
 
-    /// Returns the reference that identifies a command's reply. A publish or a consumer's acknowledgement without an
-    /// `id` is answered only if it is refused.
+    /// Returns the reference that identifies a command's reply. If a publish or a consumer's acknowledgement has no
+    /// `id`, the client gets a reply only if the command is refused.
     func reference(for command: Command) -> RequestReference {
         switch command {
         case .publish, .consumer(.acknowledge), .consumer(.confirmReceipt):

@@ -9,13 +9,15 @@ package final class MQTTConversation: Dialect {
     package static let name = "MQTT"
 
     static let subprotocols = ["mqtt", "mqttv3.1"]
-    /// Input is buffered while an earlier packet waits for its answer. The node stops reading from the client while the
-    /// buffer exceeds this many bytes.
+    /// The node stops reading from a client while more than this many bytes of its input are buffered. Input is
+    /// buffered while an earlier packet waits for its answer.
     private static let pauseThreshold = 16_384
-    /// The node closes the connection if the buffered input exceeds this multiple of the maximum packet size. Pausing
-    /// alone is not enough, because compressed messages that were already read can expand to much more.
+    /// The node closes the connection if the buffered input exceeds this multiple of the maximum packet size. It is not
+    /// enough to stop reading, because compressed messages that were already read can become much larger when they are
+    /// decompressed.
     private static let backlogPackets = 8
-    /// How many packets are handled before other connections get a turn. One WebSocket message can contain far more.
+    /// How many packets are handled before the event loop serves other connections. One WebSocket message can contain
+    /// far more packets.
     private static let packetsPerTurn = 16_384
     private static let pauseBetweenTurns: Duration = .milliseconds(1)
 
@@ -27,7 +29,8 @@ package final class MQTTConversation: Dialect {
     private var keepAlive: MQTTKeepAlive?
     private var connectionName = ""
     private var isReading = true
-    /// Whether the timer currently measures the pause between two turns. Otherwise it measures the keep-alive.
+    /// Whether the timer currently measures a pause in which other connections are served. Otherwise it measures the
+    /// keep-alive.
     private var isYielding = false
 
     private enum Stage {
@@ -47,8 +50,8 @@ package final class MQTTConversation: Dialect {
 
     package var encoding: EventEncoding { .mqtt(encoder.version) }
 
-    /// The gate lets everything pass. This is safe because the conversation refuses all text messages, and the decoder
-    /// makes sure that CONNECT comes first.
+    /// Lets all messages pass before authentication. This is safe for two reasons: this type refuses all text messages,
+    /// and the decoder makes sure that CONNECT is the first packet.
     package var authenticationGate: AuthenticationGate? { .open }
 
     package func steps(for text: [UInt8]) -> [DialectStep] {
@@ -117,16 +120,19 @@ package final class MQTTConversation: Dialect {
         return packet(for: MQTTFailure(reason, sentence))
     }
 
-    /// Many clients send their last packets and close the socket without waiting for answers.
+    /// Handles the packets that are still buffered when the connection closes. Many clients send their last packets and
+    /// close the socket without waiting for answers.
     package func finalRequests() -> [Request] {
         var turn = MQTTTurn(encoder)
         do throws(MQTTFailure) {
             if case .connecting(let handshake) = stage, handshake.isOpening {
-                // The consumer is not open yet, but publishing does not need it. Continue with a placeholder.
+                // The consumer (the client's stored session) is not open yet, but publishing does not need it. Continue
+                // with a placeholder.
                 let unopened = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
                 try accept(handshake, unopened, &turn)
             }
-            // This is the last turn. Any further packets are dropped; none of them was acknowledged.
+            // This is the last chance to handle packets. Packets beyond the limit are dropped; none of them was
+            // acknowledged.
             for _ in 0..<Self.packetsPerTurn {
                 guard case .connected = stage, let packet = try decoder.next() else { break }
                 try receive(packet, &turn)
@@ -139,7 +145,8 @@ package final class MQTTConversation: Dialect {
         return turn.requests
     }
 
-    /// Runs `body` to handle one input. Then handles buffered packets for as long as the conversation accepts them.
+    /// Runs `body` to handle one input. Then handles buffered packets until none is left or the next packet has to
+    /// wait.
     private func runTurn(_ body: (inout MQTTTurn) throws(MQTTFailure) -> Void) -> [DialectStep] {
         if case .ended = stage { return [] }
         var turn = MQTTTurn(encoder)
@@ -203,7 +210,8 @@ package final class MQTTConversation: Dialect {
         guard turn.send(encoder.acceptance(isSessionPresent: consumer.isResumed, handshake.grantedProperties(context)))
         else { throw .silent("the client's Maximum Packet Size is too small for CONNACK") }
         stage = .connected
-        // Some clients ignore Server Keep Alive, so the node enforces only the keep-alive from the client's CONNECT.
+        // Some clients ignore the property Server Keep Alive. So the node enforces the keep-alive from the client's
+        // CONNECT, and not the value that the node asked for.
         keepAlive = MQTTKeepAlive(seconds: handshake.connect.keepAlive)
         if let keepAlive { turn.perform(.wake(after: keepAlive.tick)) }
     }
@@ -215,7 +223,7 @@ package final class MQTTConversation: Dialect {
         switch stage {
         case .awaitingConnect: return MQTTEncoder(version).rejection(reason, sentence: sentence)
         case .connecting: return encoder.rejection(reason, sentence: failure.sentence)
-        // DISCONNECT does not have all the reason codes of CONNACK.
+        // Some reason codes of CONNACK are not valid in DISCONNECT.
         case _ where reason == .serverUnavailable: return encoder.disconnect(.serverBusy, sentence: failure.sentence)
         case _ where reason == .badCredentials: return encoder.disconnect(.notAuthorized, sentence: failure.sentence)
         case .connected, .ended: return encoder.disconnect(reason, sentence: sentence)

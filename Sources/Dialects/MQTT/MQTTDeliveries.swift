@@ -9,7 +9,8 @@ struct MQTTDeliveries {
 
     private let aliasCount: Int
     private var aliases: [TopicName: Int] = [:]
-    /// The packet that the client must send next for each delivery. The consumer's window limits the number of entries.
+    /// For each delivery, the type of packet that the client must send next. The limit on unacknowledged deliveries
+    /// also limits the number of entries.
     private var expected: [UInt16: MQTTPacket.Kind] = [:]
 
     /// - Parameter aliasMaximum: the client's Topic Alias Maximum.
@@ -46,8 +47,8 @@ struct MQTTDeliveries {
         turn.send(.pubrel, id: id)
     }
 
-    /// Called when the consumer refuses a PUBREC. If the node does not know the packet id, it sends PUBREL anyway, so
-    /// that the client can forget the id.
+    /// Called when the broker refuses a client's PUBREC. If the node does not know the packet id, it sends PUBREL
+    /// anyway, so that the client can forget the id.
     func receiptRefused(_ id: UInt16, _ refusal: Refusal, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         guard !MQTTReason(refusal).isTemporary else { throw MQTTFailure(refusal) }
         if expected[id] == nil { turn.send(.pubrel, id: id) }

@@ -2,11 +2,11 @@ import Model
 
 /// The QoS 2 messages that a client has sent and not released yet (§4.3.3). Each of them is an *exchange*.
 ///
-/// A session that outlives its connection replicates this state before it publishes a message. If the client sends the
-/// message again, to any node, the message gets the same id. The core then discards it as a repeat.
+/// In a persistent session, the node replicates this state before it publishes a message. If the client sends the
+/// message again, to any node, the message gets the same id. The broker then discards the message as a duplicate.
 struct MQTTExchanges {
-    /// The maximum number of exchanges in a session that outlives its connection. The limit makes sure that the encoded
-    /// exchanges fit into the consumer's state.
+    /// The maximum number of unreleased QoS 2 messages in a persistent session. The limit makes sure that their encoded
+    /// list fits into the stored state of the session.
     static let storedLimit = 4_096
     private static let formatVersion: UInt8 = 1
 
@@ -51,7 +51,7 @@ struct MQTTExchanges {
         return writer.bytes
     }
 
-    /// Registers a PUBLISH. Returns the id under which to publish the message; nil if it is a known repeat.
+    /// Registers a PUBLISH. Returns the id under which to publish the message; nil if it is a known duplicate.
     mutating func begin(_ id: UInt16, limit: Int) throws(MQTTFailure) -> String? {
         let known = open[id]
         if let known, known.stage != .interrupted { return nil }

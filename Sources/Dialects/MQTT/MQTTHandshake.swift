@@ -13,7 +13,8 @@ package struct MQTTSettings: Sendable {
     package init() {}
 
     /// The settings for topics that MQTT clients create. By default, these topics keep messages only for
-    /// ``sessionExpiry``: MQTT clients cannot read history, and no offline session is kept longer than that.
+    /// ``sessionExpiry``. Older messages are of no use: MQTT clients cannot read history, and no offline session is
+    /// kept longer.
     var topicDefaults: TopicDefaults {
         var defaults = TopicDefaults()
         defaults.fallbackRetention = Retention(seconds: UInt64(clamping: sessionExpiry.components.seconds))
@@ -26,7 +27,8 @@ extension ConversationContext {
     var mqttPacketLimit: Int { (node.limits?.messageBytes ?? ShardSettings().messageBytes) + 65_536 }
 }
 
-/// A CONNECT that is not answered yet. The client authenticates first, and then opens the consumer for its client id.
+/// A CONNECT that is not answered yet. The client authenticates first, and then the node opens the consumer (the stored
+/// session) for the client id.
 final class MQTTHandshake {
     /// The maximum length of a client id in bytes.
     private static let clientIDLimit = 1_000
@@ -34,11 +36,12 @@ final class MQTTHandshake {
     private static let defaultWindow = 256
 
     let connect: MQTTPacket.Connect
-    /// The core's name for the connection. It is unique in the cluster.
+    /// The broker's name for the connection. It is unique in the cluster.
     let connectionName: String
     /// How long the session is kept without a connection.
     let expiry: Duration
-    /// Whether the credentials have been checked and the handshake is waiting for the consumer to open.
+    /// Whether the credentials have been checked and the handshake is waiting for the consumer (the stored session) to
+    /// open.
     private(set) var isOpening = false
     private let settings: MQTTSettings
 
@@ -132,8 +135,8 @@ struct MQTTKeepAlive {
     mutating func reset() { silentTicks = 0 }
 
     mutating func advance(_ turn: inout MQTTTurn) throws(MQTTFailure) {
-        // The first tick may come right after a packet. So it takes seven ticks to be sure that six quarters of the
-        // keep-alive have passed.
+        // One and a half times the keep-alive is six ticks. The first tick may come right after a packet, so wait for
+        // seven ticks.
         silentTicks += 1
         guard silentTicks <= 6 else {
             throw MQTTFailure(.keepAliveTimeout, "no packet within 1.5 times the keep-alive interval")

@@ -49,7 +49,7 @@ extension MQTTPacket.Publish {
     /// Translates a message for a subscriber, at QoS 0. Returns nil if MQTT cannot express the topic's name.
     init?(_ message: Message, _ version: MQTTVersion, at now: WallTime) {
         let original = message.header(MQTTHeader.name) ?? Array(message.topic.unescaped.utf8)
-        // Other protocols allow names that MQTT does not. These keep their escaped form.
+        // Other protocols allow topic names that are invalid in MQTT. Deliver such a name in its escaped form.
         let name = String(mqtt: original).flatMap { $0.hasMQTTWildcard ? nil : $0 }
         guard let name = name ?? String(mqtt: message.topic.text.utf8) else { return nil }
         self.init(topic: name, payload: message.payload)
@@ -76,7 +76,8 @@ extension MQTTPacket.Publish {
 }
 
 extension EventEncoding {
-    /// Encodes PUBLISH at QoS 0. All plain subscriptions with the same MQTT version receive the same bytes.
+    /// Encodes PUBLISH at QoS 0. All QoS 0 subscriptions without options receive the same bytes, if they use the same
+    /// MQTT version.
     static func mqtt(_ version: MQTTVersion) -> EventEncoding {
         EventEncoding(id: version == .v5 ? 41 : 40, isBinary: true) { item in
             let packet = item.record.message.flatMap { MQTTPacket.Publish($0, version, at: item.record.time.wall) }
@@ -107,7 +108,8 @@ extension MQTTReason {
     init(_ refusal: Refusal) {
         switch refusal {
         case .authenticationFailed, .authenticationExpired: self = .badCredentials
-        // A client gets `topicUnknown` only if it may not create the topic, so this is a permission error too.
+        // `topicUnknown` is a permission error too. A missing topic is normally created, so a client gets this refusal
+        // only if it is not allowed to create the topic.
         case .authenticationRequired, .permissionDenied, .originForbidden, .topicUnknown: self = .notAuthorized
         case .rateLimited, .connectRateLimit, .connectionLimit: self = .serverBusy
         case .notReplicated, .draining, .unavailable, .internal: self = .serverUnavailable

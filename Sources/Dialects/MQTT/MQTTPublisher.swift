@@ -4,32 +4,34 @@ import Model
 
 /// Publishes a client's messages, and acknowledges them in their order of arrival (§4.6).
 struct MQTTPublisher {
-    /// The Receive Maximum that the node announces. Many clients ignore it. So if a client has this many unanswered
-    /// packets, the node pauses it instead of disconnecting it. The node ends the connection only if the client has too
-    /// many unreleased QoS 2 messages.
+    /// The Receive Maximum that the node announces.
+    ///
+    /// Many clients ignore this value. So when a client has this many unanswered packets, the node only stops reading
+    /// from it. The node disconnects the client only if the client has too many unreleased QoS 2 messages.
     static let receiveMaximum = 1_024
     /// The Topic Alias Maximum that the node announces.
     static let aliasMaximum: UInt32 = 10
     /// The longest name that can have an alias, in bytes. This limits the work that a tiny packet can cause.
     static let aliasedNameLimit = 1_024
-    /// The node pauses a client if the messages in `held` exceed this size, in bytes.
+    /// The node stops reading from a client if the messages in `held` exceed this size, in bytes.
     private static let heldByteLimit = 1 << 20
 
     private let settings: MQTTSettings
     private var aliases: [UInt32: String] = [:]
     private var exchanges: MQTTExchanges
-    /// Tracks the saves of the QoS 2 exchanges. It is nil if the session ends with its connection, because such a
-    /// session saves nothing.
+    /// Tracks when the state of the QoS 2 messages is saved. It is nil if the session ends with its connection, because
+    /// such a session saves nothing.
     private var saves: Saves?
-    /// Actions that wait until the exchanges are saved. Later messages wait behind them, to keep the order.
+    /// Actions that wait until the state of the QoS 2 messages is saved. Later messages are queued behind these
+    /// actions, to keep the order.
     private var held = Deque<(action: Action, save: UInt64)>()
     private var heldBytes = 0
     private var answers = Deque<Answer>()
     /// The request number of the first entry in `answers`.
     private var firstNumber: UInt32 = 0
 
-    /// Counts how often the QoS 2 exchanges are saved. Only one save runs at a time. Changes made during a save go into
-    /// the next one.
+    /// Counts how often the state of the QoS 2 messages is saved. Only one save operation runs at a time. Changes that
+    /// are made in the meantime are part of the next operation.
     private struct Saves {
         var needed: UInt64 = 0
         var started: UInt64 = 0
@@ -82,8 +84,8 @@ struct MQTTPublisher {
         performOrHold(.publish(command, number: number), until: messageID == nil ? 0 : requireSave(), &turn)
     }
 
-    /// Handles PUBREL. The node sends PUBCOMP only after it has saved the release, because the client may then reuse
-    /// the id.
+    /// Handles PUBREL. The node sends PUBCOMP only after it has saved the release, because the client may reuse the
+    /// packet id as soon as it gets PUBCOMP.
     mutating func release(_ id: UInt16, _ turn: inout MQTTTurn) {
         exchanges.release(id)
         performOrHold(.complete(id: id), until: requireSave(), &turn)
@@ -91,8 +93,8 @@ struct MQTTPublisher {
 
     /// Handles the outcome of a publish.
     ///
-    /// - Throws: if the refusal is temporary. This closes the connection, because clients resend a message only after
-    ///   reconnecting.
+    /// - Throws: if the refusal is temporary. The error closes the connection, because clients resend a message only
+    ///   after reconnecting.
     mutating func answer(
         _ number: UInt32, refusal: Refusal?, isExplained: Bool = true, _ turn: inout MQTTTurn
     ) throws(MQTTFailure) {
@@ -109,14 +111,14 @@ struct MQTTPublisher {
         sendAnswers(&turn)
     }
 
-    /// Starts a save if the exchanges have changed and no save is running.
+    /// Starts to save the state of the QoS 2 messages, if the state has changed and no save operation is running.
     mutating func saveIfNeeded(_ turn: inout MQTTTurn) {
         guard let count = saves, count.needed > count.started, count.started == count.finished else { return }
         saves?.started += 1
         turn.request(.consumer(.setState(exchanges.stored)), for: .save)
     }
 
-    /// Called when the running save is replicated.
+    /// Called when the saved state of the QoS 2 messages has been replicated.
     mutating func saved(_ turn: inout MQTTTurn) {
         saves?.finished += 1
         while let next = held.first, next.save <= saves?.finished ?? 0 {
@@ -126,15 +128,16 @@ struct MQTTPublisher {
         }
     }
 
-    /// Called when the connection ends. Held QoS 2 messages are dropped: the client will send them again.
+    /// Called when the connection ends. QoS 2 messages that are still queued are dropped: the client will send them
+    /// again.
     mutating func finish(_ turn: inout MQTTTurn) {
         for entry in held where entry.save == 0 { Self.perform(entry.action, &turn) }
         (held, heldBytes) = ([], 0)
         if let saves, saves.needed > saves.started { turn.request(.consumer(.setState(exchanges.stored))) }
     }
 
-    /// Returns the number of the save that will include the latest change; 0 if this session does not save its
-    /// exchanges.
+    /// Returns the number of the save operation that will include the latest change; 0 if this session does not save
+    /// the state of its QoS 2 messages.
     private mutating func requireSave() -> UInt64 {
         guard let started = saves?.started else { return 0 }
         saves?.needed = started + 1

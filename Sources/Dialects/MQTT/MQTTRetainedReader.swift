@@ -14,7 +14,7 @@ struct MQTTRetainedReader {
     private var current: MQTTSubscriptions.Granted?
     /// The waiting and current subscriptions that have not been cancelled.
     private var wanted: Set<ConsumerSubscription.ID> = []
-    /// How many messages wait for room in the consumer's window.
+    /// How many messages are queued because the client has too many unacknowledged deliveries.
     private var enqueued = 0
 
     mutating func append(_ subscription: MQTTSubscriptions.Granted, _ turn: inout MQTTTurn) throws(MQTTFailure) {

@@ -1,7 +1,7 @@
 import Broker
 import Model
 
-/// The state of a client after CONNACK. Routes packets, replies and notices to the part that they concern.
+/// The state of a client after CONNACK. Routes packets, replies and notices to the component that handles them.
 struct MQTTSession {
     /// Whether the session outlives its connection.
     let isLasting: Bool
@@ -22,8 +22,9 @@ struct MQTTSession {
             throw MQTTFailure(.implementationSpecific, "the stored session cannot be read (\(error)): start clean")
         }
         publisher = MQTTPublisher(exchanges, isLasting: isLasting, context.node.mqtt)
-        // The core's fan-out stores no messages for the client, and cannot skip a message that is too large for it. So
-        // only a new, temporary session that accepts packets of any allowed size may use fan-out.
+        // Fan-out sends the same bytes to all subscribers. It does not store messages for an offline client, and it
+        // cannot skip a message that is too large for one client. So a session may use fan-out only if it is new, is
+        // not persistent, and accepts packets of every allowed size.
         let takesEveryMessage = turn.encoder.packetLimit >= context.mqttPacketLimit
         subscriptions = MQTTSubscriptions(allowsFanOut: !isLasting && !consumer.isResumed && takesEveryMessage)
         deliveries = MQTTDeliveries(aliasMaximum: handshake.connect.properties.number(.topicAliasMaximum) ?? 0)
@@ -33,7 +34,7 @@ struct MQTTSession {
         }
     }
 
-    /// Whether further packets must wait for a reply from the core.
+    /// Whether further packets must wait for a reply from the broker.
     var isBusy: Bool { subscriptions.isChanging || publisher.isFull }
 
     mutating func receive(_ packet: MQTTPacket, _ turn: inout MQTTTurn) throws(MQTTFailure) {
@@ -88,8 +89,8 @@ struct MQTTSession {
             if !delivery.tag.isEmpty, !delivery.isRedelivery { retained.dequeued(&turn) }
         case .consumer(.withdrawn): retained.dequeued(&turn)
         case .consumer(.released(let id)): deliveries.release(id, &turn)
-        // An MQTT server cannot end a single subscription, so close the connection. When the client reconnects and
-        // subscribes again, SUBACK tells it what it may still read.
+        // MQTT gives a server no way to end a single subscription, so close the connection. When the client reconnects
+        // and subscribes again, SUBACK shows which subscriptions are still allowed.
         case .subscriptionEnded(let name, let refusal) where subscriptions.isFannedOut(name):
             throw MQTTFailure(refusal)
         case .figures(let report):
@@ -98,10 +99,11 @@ struct MQTTSession {
         }
     }
 
-    /// Called at the end of every turn.
+    /// Called each time the connection has finished handling an input.
     mutating func saveIfNeeded(_ turn: inout MQTTTurn) { publisher.saveIfNeeded(&turn) }
 
-    /// Releases the consumer without waiting for the socket to close, so that the will is published on time.
+    /// Releases the consumer (the stored session) without waiting for the socket to close, so that the will is
+    /// published on time.
     mutating func close(expiry: Duration? = nil, keepsWill: Bool, _ turn: inout MQTTTurn) {
         publisher.finish(&turn)
         turn.request(.consumer(.close(expiry: expiry, keepsWill: keepsWill)))

@@ -3,9 +3,9 @@ import Model
 
 /// Carries out SUBSCRIBE and UNSUBSCRIBE, one packet at a time.
 ///
-/// Plain QoS 0 subscriptions use the core's fan-out, which encodes a message once for all of them. Once a client asks
-/// for a higher QoS, options or a group, all its new subscriptions go through its consumer, which prepares each
-/// delivery separately.
+/// QoS 0 subscriptions without options use the broker's fan-out, which encodes a message once for all subscribers. That
+/// changes once a client asks for a higher QoS, an option or a shared subscription. From then on, all new subscriptions
+/// of that client go through its consumer (its stored session), which prepares each delivery separately.
 struct MQTTSubscriptions {
     /// A subscription that has just been granted.
     struct Granted {
@@ -15,7 +15,7 @@ struct MQTTSubscriptions {
         let usesFanOut: Bool
     }
 
-    /// A packet that waits for the core's replies.
+    /// A packet that waits for the broker's replies.
     private struct Change {
         let answer: MQTTPacket.Kind
         let id: UInt16
@@ -35,11 +35,11 @@ struct MQTTSubscriptions {
 
     init(allowsFanOut: Bool) { usesFanOut = allowsFanOut }
 
-    /// Whether a SUBSCRIBE or UNSUBSCRIBE is unanswered. Later packets wait, so that a client that subscribes and then
-    /// publishes receives its own message.
+    /// Whether a SUBSCRIBE or UNSUBSCRIBE is unanswered. Later packets wait for the answer. So if a client subscribes
+    /// and then publishes, it receives its own message.
     var isChanging: Bool { change != nil }
 
-    /// Whether the client has a fan-out subscription to exactly this name.
+    /// Whether the client subscribes to exactly this name through the broker's fan-out, and not through its consumer.
     func isFannedOut(_ name: TopicName) -> Bool { fannedOut.contains(TopicFilter(name)) }
 
     mutating func subscribe(_ id: UInt16, _ wanted: [MQTTSubscription], _ turn: inout MQTTTurn) {
@@ -85,7 +85,7 @@ struct MQTTSubscriptions {
         start(change, .unsubscribe(change.ofConsumer.compactMap { ids[$0] }), &turn)
     }
 
-    /// Handles a reply from the core. Once all replies have arrived, answers the client and returns the granted
+    /// Handles a reply from the broker. Once all replies have arrived, answers the client and returns the granted
     /// subscriptions.
     ///
     /// - Parameter index: the position of the filter; nil for the consumer's reply.
@@ -124,8 +124,8 @@ struct MQTTSubscriptions {
         _ = finishIfAnswered(&turn)
     }
 
-    /// Ends a fan-out subscription after the consumer has subscribed to the same filter. The consumer's subscription is
-    /// already live, so no message is lost [MQTT-3.8.4-4].
+    /// Moves a subscription from the broker's fan-out to the client's consumer (its stored session). The consumer has
+    /// already subscribed to the same filter, so ending the fan-out subscription loses no message [MQTT-3.8.4-4].
     private mutating func replaceFannedOut(at position: Int, isNewToConsumer: Bool, _ turn: inout MQTTTurn) {
         guard let id = change?.granted[position]?.id else { return }
         let isReplaced = id.group == nil && fannedOut.remove(id.filter) != nil
@@ -133,7 +133,8 @@ struct MQTTSubscriptions {
         change?.granted[position]?.isNew = isNewToConsumer && !isReplaced
     }
 
-    /// Clients do not retry a refused filter, so a temporary refusal ends the connection instead.
+    /// Refuses one filter. If the refusal is temporary, closes the connection instead, because clients do not retry a
+    /// refused filter.
     private mutating func refuse(_ position: Int, _ refusal: Refusal) throws(MQTTFailure) {
         let reason = MQTTReason(refusal)
         guard !reason.isTemporary else { throw MQTTFailure(refusal) }

@@ -3,7 +3,7 @@ import Model
 
 /// Shows the node's metrics under `$SYS/broker`, with mosquitto's names. These topics are not stored.
 struct MQTTSystemTopics {
-    /// The client's `$SYS` filters. The core's subscription limit bounds their number.
+    /// The client's `$SYS` filters. The broker's subscription limit bounds their number.
     private var filters = FilterTree<MQTTSubscription.Options>()
     /// The last value that the client received for each topic.
     private var sent: [TopicName: String] = [:]

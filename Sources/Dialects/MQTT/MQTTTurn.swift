@@ -7,7 +7,7 @@ struct MQTTTurn {
     private var controls: [DialectStep] = []
     private(set) var requests: [Request] = []
 
-    /// Why the conversation made a request. It is the `method` of the request's reference.
+    /// The purpose of a request to the broker. It is stored as the `method` of the request's reference.
     enum Purpose: String {
         case connect, publish, save, subscribe, retained, receipt
         /// The outcome does not matter to the client.
@@ -20,8 +20,8 @@ struct MQTTTurn {
 
     init(_ encoder: MQTTEncoder) { self.encoder = encoder }
 
-    /// The turn's steps, with the requests last. The core may answer them at once, and the packets for these answers
-    /// must not overtake this turn's packets.
+    /// The collected steps, with the requests last. The broker may answer a request at once. If the requests came
+    /// first, the packets for those answers would overtake the packets collected here.
     var steps: [DialectStep] {
         var steps: [DialectStep] = packets.isEmpty ? [] : [.sendBinary(packets)]
         steps += controls

@@ -8,13 +8,14 @@ import Model
 /// client connects, it is subscribed to all chats or streams that it may read, including future ones. The client's
 /// messages are queued until that subscription is active.
 ///
-/// A message to a chat that does not exist creates the chat if the user may do so. Typing in such a chat is ignored.
-/// `message` and `status` are stored, and `status` is also the event's name. Typing is not stored.
+/// If a client sends a message to a chat that does not exist, the chat is created, provided that the user may create
+/// it. Typing indicators are never stored, and they are ignored if the chat does not exist. Messages of type `message`
+/// and `status` are stored. A `status` message is stored with the event name `status`.
 ///
 /// NewLoom's documentation does not define these details:
 /// - `status` has a `chat_id`.
-/// - For a message published at another endpoint, `content` comes from the payload's `content` or `text` field, or else
-///   is the whole payload. If the publisher is anonymous, `user` is the payload's `name`.
+/// - For a message published at another endpoint, `content` is the payload's `content` or `text` field. If the payload
+///   has neither field, `content` is the whole payload. If the publisher is anonymous, `user` is the payload's `name`.
 /// - Other events are `{"type":"event","event","chat_id","data"}`. Lost messages are reported with `{"type":"gap",…}`.
 /// - Errors start with NewLoom's text, followed by the reason.
 /// - A client with an invalid token is accepted, receives a `connection_error`, and is disconnected (1008).
@@ -158,7 +159,7 @@ package final class NewLoomConversation: TranslatingDialect {
             messages[number] = nil
             return error
         }
-        // If the publish is no longer in `messages`, creating its topic failed. The client already has that error.
+        // If the publish is no longer in `messages`, its topic could not be created. The client already has that error.
         guard let publish = messages.removeValue(forKey: number) else { return [] }
         guard case .topicUnknown(let topic) = refusal, reference.method == "message" else { return error }
         messages[number] = publish

@@ -6,8 +6,8 @@ package final class PusherApp: Sendable {
     package let settings: Settings
     /// Encodes messages as the events of this app.
     let encoding: EventEncoding
-    /// The principal of clients that have not signed in. It has no role, so it can use only the topics that it is
-    /// explicitly granted.
+    /// The principal of clients that have not signed in. It has no role, so it can use only topics for which it has an
+    /// explicit grant.
     let anonymous = Principal(user: "", groups: [PusherApp.owner], roles: [])
 
     /// The owner and the group of the topics that apps create.
@@ -83,7 +83,8 @@ package final class PusherApp: Sendable {
 
     /// Returns the reason why a client may not use the app, given the result of the node's own authentication.
     ///
-    /// The development app's secret is public. So that app accepts only clients that the node treats as admins anyway.
+    /// The development app's secret is public. For this reason, the development app accepts only clients that the node
+    /// already treats as admins.
     package func refusal(given verdict: @autoclosure () -> Result<Principal, Refusal>) -> Refusal? {
         guard settings.isWellKnown else { return nil }
         switch verdict() {
@@ -134,8 +135,8 @@ package final class PusherApp: Sendable {
         var defaults = TopicDefaults()
         defaults.owner = Self.owner
         defaults.retention = Retention(seconds: UInt64(PusherCacheSearch.lifetime.components.seconds))
-        // On a system topic, guests get at most Peek and Read. The Execute right would let users without any role send
-        // requests.
+        // On a system topic, other Roost users (guests) get at most the rights Peek and Read. With the right Execute,
+        // even users without any role could send requests.
         let guest = topic.isSystem ? settings.guestRights.intersection([.peek, .read]) : settings.guestRights
         defaults.permission = PermissionMask(guest: guest, owner: .all, group: PermissionMask.standard.group)
         return defaults
@@ -147,7 +148,7 @@ package final class PusherApps: Sendable {
     package let all: [PusherApp]
     private let byKey: [String: PusherApp]
     private let byID: [String: PusherApp]
-    /// Receives the webhook events that only this node knows about. Called on any event loop.
+    /// A callback for the webhook events that only this node knows about. Called on any event loop.
     let report: @Sendable (PusherWebhookEvent) -> Void
 
     package static let none = PusherApps([])

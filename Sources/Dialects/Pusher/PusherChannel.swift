@@ -31,7 +31,7 @@ package struct PusherChannel: Equatable, Sendable {
         }
     }
 
-    /// Whether new subscribers get the last event.
+    /// Whether new subscribers get the channel's most recent event.
     package var isCache: Bool { kind != .user && name.dropFirst(kind.prefix.count).hasPrefix("cache-") }
 
     /// Whether subscribers may send events. Clients cannot encrypt, so encrypted channels have no client events.
@@ -118,8 +118,8 @@ package struct PusherNamespace: Equatable, Sendable {
 }
 
 extension String {
-    /// Removes a prefix by counting bytes, not characters. A combining mark after the prefix would count as part of the
-    /// prefix's last character.
+    /// Removes a prefix by counting bytes, not characters. Counting characters would remove too much if a combining
+    /// mark follows the prefix, because Swift merges the mark with the preceding character.
     fileprivate func droppingBytes(of prefix: String) -> String {
         String(decoding: utf8.dropFirst(prefix.utf8.count), as: UTF8.self)
     }

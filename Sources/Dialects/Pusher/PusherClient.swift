@@ -12,8 +12,8 @@ struct PusherClient {
     private var pendingSignIn: PusherCredentials.SignIn?
     /// Collects the watched users who are online at sign-in; nil at all other times.
     private var onlineAtSignIn: [String]?
-    /// One webhook event for each client event that the core has not answered yet, in order. The core answers in the
-    /// same turn.
+    /// One webhook event for each client event that the broker has not answered yet, in order. The list stays short,
+    /// because the broker answers in the same iteration of the event loop.
     private var unanswered: ArraySlice<PusherWebhookEvent> = []
     /// The rate limit's current one-second window: when it began, and how many client events it has counted.
     private var rate = (start: WallTime(milliseconds: 0), count: 0)
@@ -117,7 +117,7 @@ struct PusherClient {
             if let event = unanswered.popFirst() { report(event) }
             return []
         // The protocol cannot report that these requests failed. Close the connection, because the client would
-        // otherwise not know its own state.
+        // otherwise assume that they succeeded.
         case (_, .refused(let refusal)): return PusherConversation.close(.overCapacity, refusal.sentence)
         case (.signIn, _): return confirmSignIn()
         case (.watch, _):
@@ -164,10 +164,10 @@ struct PusherClient {
     }
 }
 
-/// The purpose of a request to the core.
+/// The purpose of a request to the broker.
 enum PusherRequest: String {
     case subscribe, signIn, watch, clientEvent
-    /// A request that is answered only if it is refused.
+    /// A request that gets a reply only if it is refused.
     case silent
 
     func step(_ command: Command, number: UInt32? = nil) -> DialectStep {

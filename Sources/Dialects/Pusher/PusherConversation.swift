@@ -19,7 +19,8 @@ package final class PusherConversation: Dialect {
     /// The supported protocol versions. They all have the same frames. They differ in who sends pings, and in how
     /// errors are reported.
     private static let versions = 4...7
-    /// How many bytes a message may have in addition to an event's data. A full watchlist needs most of them.
+    /// How many bytes a message may have in addition to an event's data. A sign-in with the longest allowed watchlist
+    /// needs most of these bytes.
     private static let envelopeLimit = 16_384
 
     /// Returns the key in a path that ends with `/app/KEY`; nil for other paths.
@@ -62,7 +63,8 @@ package final class PusherConversation: Dialect {
             steps = [.send(PusherFrames.error(error.message))]
         }
         if case .request = steps.first { return steps }
-        // Send a ping to the core, so that a message that needs no command still counts towards the rate limit.
+        // Send a ping to the broker, which enforces the rate limit. Otherwise, a message that causes no command would
+        // not be counted.
         steps.append(PusherRequest.silent.step(.ping))
         return steps
     }

@@ -11,7 +11,7 @@ package struct PusherError: Error, Equatable, Sendable {
         self.message = message
     }
 
-    /// Translates the reason why the core refused or ended a subscription.
+    /// Translates the reason why the broker refused or ended a subscription.
     init(ofSubscription refusal: Refusal) {
         switch refusal {
         case .authenticationRequired, .permissionDenied:

@@ -10,13 +10,14 @@ import Model
 /// 3. List the members, and check that there is room for another one.
 /// 4. Subscribe again, now with messages and as a member.
 ///
-/// So the client gets the confirmation first, then the cached event, and then each later event once.
+/// With these steps, the client gets the confirmation first, then the cached event, and then each later event exactly
+/// once.
 struct PusherSubscription {
     let channel: PusherChannel
     /// The client's identity as a member; nil unless the channel is a presence channel.
     let identity: MemberIdentity?
-    /// Identifies this subscription in replies, so that they are not confused with replies to an earlier subscription
-    /// to the same channel.
+    /// Identifies this subscription in replies, so that a late reply for an earlier subscription to the same channel is
+    /// not mistaken for a reply to this subscription.
     let number: UInt32
     private let app: PusherApp
     /// Whether the connection is subscribed already and only needs another confirmation.

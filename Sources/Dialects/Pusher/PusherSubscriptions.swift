@@ -24,7 +24,8 @@ struct PusherSubscriptions {
             throw .limitReached("a connection may have at most \(limit) channels: unsubscribe from one first")
         }
         let isRepeated = existing != nil && existing?.identity == identity
-        // The earlier subscribe is not confirmed yet. Its confirmation will answer this one too.
+        // The client's earlier request for this channel is not confirmed yet. One confirmation will answer both
+        // requests.
         if isRepeated, existing?.isConfirmed == false { return [] }
         let steps = isRepeated ? [] : remove(channel.topic)
         lastNumber &+= 1

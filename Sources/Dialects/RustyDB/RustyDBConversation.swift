@@ -5,19 +5,20 @@ import Model
 /// One client's conversation in RustyDB's WebSocket API. Messages in both directions are `{type, payload, timestamp,
 /// id?}`.
 ///
-/// Each subscription is a branch. Its id is the `id` of the `subscribe` message, and all its events have that id. The
-/// server sends one confirmation, after it has subscribed to all the requested topics.
+/// Each subscription has its own session on the connection (a branch). The id of a subscription is the `id` of the
+/// `subscribe` message, and all its events have that id. The server sends one confirmation, after it has subscribed to
+/// all the requested topics.
 ///
 /// RustyDB's documentation does not define these details:
 /// - There is no greeting. A `pong` has the id of its `ping`.
-/// - Events are `data` messages with the `status` `event`. The other values are `gap`, `cursor`, `metrics`,
+/// - Events are `data` messages with the `status` `event`. The other values of `status` are `gap`, `cursor`, `metrics`,
 ///   `auth_expiring` and `draining`.
 /// - To end a subscription without an id, `unsubscribe` names the same topics.
 /// - A `subscribe` with an id that is in use is refused.
 package final class RustyDBConversation: Dialect {
     package static let name = "RustyDB"
 
-    /// What the endpoint subscribes every client to.
+    /// The subscription that every client of this endpoint gets automatically.
     package enum Presubscription: Sendable {
         case nothing
         /// The metrics of the node and the cluster, once per second.
@@ -27,7 +28,7 @@ package final class RustyDBConversation: Dialect {
     /// The default rate limit in requests per second, from RustyDB's documentation.
     package static let defaultRate = 100
 
-    /// There are no shared events: all subscriptions are branches.
+    /// The main session receives no events, because each subscription has its own session (a branch).
     package let encoding = EventEncoding.none
 
     private let replies: RustyDBReplies
@@ -58,7 +59,7 @@ package final class RustyDBConversation: Dialect {
         do throws(Refusal) {
             return try steps(for: try RustyDBMessage(text, type: &type, id: &id))
         } catch {
-            // The refusal goes through the core, so that it is answered in order and counts towards the rate limit.
+            // The refusal goes through the broker, so that it is answered in order and counts towards the rate limit.
             return [.request(Request(reference: RequestReference(id: id, method: type), command: .refuse(error)))]
         }
     }

@@ -1,8 +1,8 @@
 import Broker
 import JSON
 
-/// The running queries of one conversation. Each result is streamed in parts, sent in one message, or held until the
-/// rest of its batch is complete.
+/// The running queries of one conversation. A result is delivered in one of three ways: in parts, in one message, or
+/// together with the other results of its batch.
 struct RustyDBQueries {
     /// The maximum number of queries in a batch.
     static let batchLimit = 100

@@ -245,7 +245,7 @@ enum RustyDBEvents {
         writer.endObject()
         writer.key("timestamp")
         writer.string(Timestamp.text(item.record.time.wall))
-        // Leave the object open. The branch's tail (see ``BranchForm``) adds the closing brace.
+        // Leave the object open. Each subscription appends its own ending with the closing brace (see ``BranchForm``).
         return writer.bytes
     }
 }

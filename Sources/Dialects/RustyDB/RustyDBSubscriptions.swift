@@ -1,7 +1,7 @@
 import Broker
 import Model
 
-/// The subscriptions of one conversation. Each is a branch.
+/// The subscriptions of one conversation. Each subscription has its own session (a branch).
 struct RustyDBSubscriptions {
     private var subscriptions: [BranchID: Subscription] = [:]
     private var lastNumber: UInt32 = 0

@@ -59,8 +59,9 @@ package final class RustyDBWatchConversation: Dialect {
             // Read one row to check that the topic is a table. The request fails for a stream.
             var rows = Command.History(topic: topic, since: .beginning, limit: 1)
             rows.rowsOnly = true
-            // Add a condition on event names. For a subscription with a condition, the broker delivers messages as
-            // notices instead of shared frames. The conversation can then add its resume token to each event.
+            // Add a condition on event names, because a condition changes how the broker delivers messages. The broker
+            // then passes each message to this object, instead of sending a frame that all subscribers share. This
+            // object can then add its resume token to each event.
             let events = [RowEvent.create, .update, .delete].map(\.rawValue)
             return [
                 request("watch-table", .history(rows)),

@@ -27,7 +27,7 @@ package final class SQLatteConversation: Dialect {
     private var subscriptions = SQLatteSubscriptions()
     /// Whether the client still has to authenticate.
     private var mustAuthenticate = false
-    /// Queries queued while the first query's token is being verified.
+    /// Queries that wait while the token in the first query is being verified.
     private var waitingQueries: [SQLatteMessage] = []
 
     /// How often a running query reports its progress, even if it finds no rows.
@@ -53,7 +53,7 @@ package final class SQLatteConversation: Dialect {
         }
     }
 
-    /// Sends the refusal through the core, so that it is answered in order and counts towards the rate limit.
+    /// Sends the refusal through the broker, so that it is answered in order and counts towards the rate limit.
     private static func refuse(_ refusal: Refusal, _ type: String) -> DialectStep {
         .request(Request(reference: RequestReference(id: nil, method: type), command: .refuse(refusal)))
     }
@@ -90,7 +90,7 @@ package final class SQLatteConversation: Dialect {
         let schema = try SQLatteRequests.schema(message.data)
         let number = try queries.register(text, parameters, at: clock())
         let start = DialectStep.send(SQLatteQueries.start(number))
-        // A question that is already SQL needs no translation.
+        // A natural-language question needs no translation if its text is already valid SQL.
         if isSQL || (try? SQLStatement(text)) != nil { return [start, Self.ask(text, parameters, number)] }
         let reference = RequestReference(id: nil, method: Self.translation, batch: number)
         return [

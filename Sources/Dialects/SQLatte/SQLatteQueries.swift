@@ -64,7 +64,8 @@ struct SQLatteQueries {
         if queries[number]?.translation == nil { queries[number]?.translation = payload }
     }
 
-    /// Replaces a question with its translation. Returns the query to run, or `nil` if the query has already ended.
+    /// Replaces a natural-language question with its translation to SQL. Returns the query to run, or `nil` if the
+    /// query has already ended.
     mutating func applyTranslation(to number: UInt32) throws(Refusal) -> (sql: String, parameters: QueryParameters)? {
         guard let query = queries[number] else { return nil }
         let sql = try SQLatteTranslation.sql(query.translation ?? [])
@@ -124,13 +125,14 @@ extension SQLatteQueries {
         SQLatteReplies.message("query_start") { SQLatteReplies.strings([("query_id", id(number))], to: &$0) }
     }
 
-    /// A query that reads no messages reports 50 % progress after this time: 10 s.
+    /// The time after which a query that reads no messages reports a progress of 50 %. It is 10 s.
     private static let halfTime: Int64 = 10_000
 
     /// Returns the progress as the percentage of messages read. It stays below 100 until the end, because a join may
     /// read messages several times.
     ///
-    /// The duration of a query that reads no messages is unknown. Its progress grows with time, more and more slowly.
+    /// If a query reads no messages, its progress cannot be measured. The reported value then grows with time, more and
+    /// more slowly.
     private static func percent(_ figures: QueryFigures) -> UInt64 {
         let total = figures.sources.reduce(0) { $0 + $1.total }
         guard total == 0 else { return min(99, figures.messages * 100 / total) }

@@ -74,7 +74,7 @@ struct SQLatteSubscriptions {
         guard var change = waiting[number] else { return nil }
         if case .refused(let refusal) = reply {
             waiting[number] = nil
-            // It is unknown which subscriptions are active now. The client has to subscribe again.
+            // After a refusal, it is unknown which subscriptions are active. The client has to subscribe again.
             events = []
             return SQLatteReplies.refusal(refusal, to: method)
         }

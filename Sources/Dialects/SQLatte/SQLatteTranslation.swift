@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// Translates questions into SQL. The operator provides a program that answers requests on the topic
+/// Translates natural-language questions into SQL. The operator provides a program that answers requests on the topic
 /// `$query/translate`.
 ///
 /// The request is `{"question","schema"?}`. The reply is `{"sql": …}`, a string with the SQL, or `{"error": …}`. The
@@ -43,8 +43,8 @@ enum SQLatteTranslation {
         return sql
     }
 
-    /// Rewords a missing topic or responder as "no translator is connected", because SQLatte's users do not know about
-    /// topics.
+    /// If the translator's topic or its responder is missing, changes the error to "no translator is connected". The
+    /// original error would confuse SQLatte's users, who do not know about topics.
     static func refusal(_ refusal: Refusal) -> Refusal {
         switch refusal {
         case .topicUnknown, .requestFailed(.nobody):

@@ -12,8 +12,8 @@ import Model
 /// `Last-Event-ID`. See ``EventStreamPositions`` for ids that would exceed 4 KiB. If a cursor advances without a
 /// message, the stream sends an `id:` line without data. Browsers store that id and raise no event.
 ///
-/// `since` accepts such an id, `beginning`, `last:N` or an ISO 8601 time. `Last-Event-ID` has priority over `since`,
-/// because a browser that reconnects uses the original URL again.
+/// The query parameter `since` accepts an event id, `beginning`, `last:N` or an ISO 8601 time. `Last-Event-ID` has
+/// priority over `since`, because a browser that reconnects uses the original URL again.
 ///
 /// The response starts when the first subscription is active. If all subscriptions fail, the client gets the same HTTP
 /// error as in the REST API. If only some fail, the stream opens and reports each failure as an `error` event with its

@@ -7,18 +7,20 @@ import Model
 /// - the version
 /// - flags; bit 0: some topics are left out
 /// - the time in ms
-/// - the origins: their count, then the node and epoch of each
-/// - the topics: their count, then the name and the number of partitions of each, and for each partition the index of
-///   its origin, its generation and its offset
+/// - the origins (processes that wrote messages): their count, then the node and epoch of each
+/// - the topics: their count, then for each topic its name and its number of partitions. Each partition follows as the
+///   index of its origin, its generation and its offset.
 ///
-/// An id is at most ``textLimit`` bytes long. To fit, it omits topics without recent messages. When a client resumes,
-/// the omitted topics start ``margin`` before the id's time, so the client may receive some messages twice.
+/// An id is at most ``textLimit`` bytes long. If the id would be longer, topics without recent messages are omitted.
+/// When a client resumes, each omitted topic is read from the id's time minus ``margin``. The client may therefore
+/// receive some messages twice.
 struct EventStreamPositions {
     /// The size limit of an id in bytes: 4 KiB.
     static let textLimit = 4_096
     /// The maximum number of topics in an id.
     static let topicLimit = 512
-    /// Topics omitted from an id resume this long before the id's time: 60 s.
+    /// If a topic is omitted from an event id, a resuming client reads that topic from the id's time minus this margin:
+    /// 60 s.
     static let margin: Duration = .seconds(60)
     static let formatVersion: UInt8 = 1
     /// The size limit of an id before base64url encoding, not counting the id's header.
@@ -61,7 +63,8 @@ struct EventStreamPositions {
     mutating func advance(_ topic: TopicName, _ partition: Partition, to offset: UInt64, at time: WallTime? = nil) {
         if let time { self.time = max(self.time, time) }
         change(topic) { position in
-            // Drop the offsets of the topic's earlier generations, because those generations have ended.
+            // A topic gets a new generation each time it is created. Drop the offsets of earlier generations, because
+            // those generations were deleted.
             if position.offsets.keys.contains(where: { $0.generation < partition.generation }) {
                 position = position.generations { $0 >= partition.generation }
             }
@@ -118,7 +121,8 @@ struct EventStreamPositions {
         return origins.count - 1
     }
 
-    /// Leaves out the topic that has been idle for longest, and the origins that only this topic uses.
+    /// Removes the topic that has been idle for the longest time. Also removes the origins (writing processes) that no
+    /// other topic uses.
     private mutating func removeOldest() {
         guard let oldest = positions.indices.min(by: { positions[$0].lastChange < positions[$1].lastChange }) else {
             return

@@ -13,7 +13,8 @@ package struct CentrifugoCall {
     ]
     /// The maximum number of commands in a batch.
     private static let batchLimit = 1_000
-    /// Once the replies of a batch have this many bytes, its remaining commands fail.
+    /// The size limit of all replies to a batch, in bytes. Once it is reached, the remaining commands of the batch
+    /// fail.
     private static let batchByteLimit = 16 << 20
     /// The maximum number of publications in the result of `history`.
     private static let historyLimit = 1_000
@@ -113,7 +114,8 @@ package struct CentrifugoCall {
             let empty = Command.CreateTopic(
                 name: topic.name, durability: topic.durability, retention: topic.settings.retention,
                 permission: topic.settings.permission, owner: topic.owner)
-            // The creation fails if a subscriber has already recreated the topic. The history is gone either way.
+            // Creating the topic fails if a subscriber has already recreated it. That is harmless, because the history
+            // is deleted in both cases.
             return .needs([.destroyTopic(topic.name), .createTopic(empty)]) { replies in
                 guard case .topicDestroyed = replies[0] else {
                     return .done(.failure(CentrifugoError(reply: replies[0])))

@@ -15,7 +15,7 @@ struct CentrifugoPattern {
 
     func matches(_ name: String) -> Bool {
         var (pattern, name) = (pattern[...], Array(name.unicodeScalars)[...])
-        // After a mismatch, the last `*` takes one more character.
+        // After a mismatch, backtrack: let the last `*` match one more character.
         var retry: (pattern: ArraySlice<Unicode.Scalar>, name: ArraySlice<Unicode.Scalar>)?
         while let character = name.first {
             switch pattern.popFirst() {

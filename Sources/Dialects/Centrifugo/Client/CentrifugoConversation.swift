@@ -43,15 +43,16 @@ package final class CentrifugoConversation: Dialect {
 
     package var encoding: EventEncoding { outbox.format.encoding }
 
-    /// Allows Centrifugo's full frame size, because centrifuge-js puts all subscriptions into its first frame.
     package var tracksSubscriptions: Bool { true }
 
+    /// Allows Centrifugo's full frame size, because centrifuge-js puts all subscriptions into its first frame.
     package var authenticationGate: AuthenticationGate? { AuthenticationGate(key: "", allowed: [], byteLimit: 65_536) }
 
     /// The session stays unauthenticated until `connect`. Until then, the limits for unauthenticated clients apply.
     package func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal> {
         identity.upgraded(verdict)
-        // A node without keys ignores tokens, so it must refuse pages from a forbidden origin here.
+        // Refuse web pages from a forbidden origin here. A node without keys ignores tokens, so no token check would
+        // stop these pages later.
         if case .failure(.originForbidden) = verdict, identity.settings.usesRoles { return verdict }
         return .failure(.authenticationRequired)
     }
@@ -213,7 +214,8 @@ package final class CentrifugoConversation: Dialect {
 
     private func refresh(token: String, id: UInt64) throws(CentrifugoError) {
         do { try identity.refresh(token: token, at: clock()) } catch {
-            // An expired token closes the connection, because clients never try again after an error reply.
+            // If the token has expired, close the connection. An error reply would not help, because clients never try
+            // again after an error reply.
             throw error.code == .tokenExpired ? CentrifugoError(.connectionExpired) : error
         }
         outbox.request(identity.command, for: .confirm(id: id, .field("refresh", 14, .message(sessionFields))))
@@ -235,8 +237,8 @@ package final class CentrifugoConversation: Dialect {
             finishConnecting()
             while isSettled(topic), let command = backlog.removeFirst(waitingFor: topic) { run(command) }
         case (.unsubscribe, .refused(let refusal)):
-            // Close the connection. Otherwise the broker would keep delivering, even after the subscription's token has
-            // expired.
+            // The broker refused to unsubscribe, so close the connection. Otherwise the broker would keep delivering,
+            // even after the subscription's token has expired.
             outbox.fail(CentrifugoError(.tooManyCommands, refusal.sentence))
         case (.unsubscribe(let id), _): if id > 0 { outbox.reply(.field("unsubscribe", 7, .message([])), to: id) }
         case (.confirm(let id, _), .refused(let refusal)): outbox.fail(CentrifugoError(refusal), id: id)

@@ -4,9 +4,10 @@ import Model
 /// Holds a connection's identity, and checks the tokens that the client sends.
 struct CentrifugoIdentity {
     private let authority: any CentrifugoAuthority
-    /// Whether the page that opened the connection may connect without a token.
+    /// Whether the web page that opened the connection may connect without a token.
     private var isOriginAllowed: Bool
-    /// Until `connect`, this is the principal of the upgrade request, or nil if that request was not authenticated.
+    /// The identity of the client. Before `connect`, it comes from the upgrade request, and is nil if that request was
+    /// not authenticated.
     private var principal: Principal?
     private(set) var info: CentrifugoData?
     private(set) var expiry: WallTime?

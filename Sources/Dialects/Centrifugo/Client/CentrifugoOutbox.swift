@@ -5,8 +5,8 @@ import Model
 struct CentrifugoOutbox {
     let format: CentrifugoFormat
     private var steps: [DialectStep] = []
-    /// The purpose of each pending request, by request number. The broker limits a session's pending requests, which
-    /// also bounds this dictionary.
+    /// The purpose of each pending request, by request number. The dictionary cannot grow without limit, because the
+    /// broker limits the pending requests of a session.
     private var pending: [UInt32: Purpose] = [:]
     private var lastNumber: UInt32 = 0
     private(set) var isClosed = false
@@ -40,8 +40,9 @@ struct CentrifugoOutbox {
         steps.append(.request(Request(reference: reference, command: command)))
     }
 
-    /// Counts a command towards the rate limit by sending a ping to the broker. Does nothing if the steps from index
-    /// `first` on already contain a request, because the broker counts that request.
+    /// Makes a client's command count towards the rate limit. The broker counts only the requests that reach it, so
+    /// this method sends it a ping. No ping is needed if the command already caused a request, in the steps from index
+    /// `first` on.
     mutating func charge(unlessRequestedFrom first: Int) {
         if !steps[first...].contains(where: { if case .request = $0 { true } else { false } }) { request(.ping) }
     }

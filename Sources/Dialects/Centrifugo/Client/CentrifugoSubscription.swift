@@ -3,7 +3,8 @@ import Model
 
 /// A connection's subscription to one channel.
 ///
-/// The client must get the result, with the recovered publications, before any push. So the setup has these steps:
+/// The client must get the result of `subscribe`, which includes the recovered publications, before any push. So the
+/// setup has these steps:
 ///
 /// 1. Subscribe with a condition that no message meets. This checks permissions, creates the topic and joins presence.
 /// 2. Read the current position, and the publications that the client has missed.
@@ -23,8 +24,8 @@ struct CentrifugoSubscription {
     private(set) var isPositioned: Bool
     private let receivesJoinLeave: Bool
 
-    /// The maximum number of join and leave pushes to hold back until the subscribe result is sent. Further ones are
-    /// dropped.
+    /// The maximum number of join and leave notifications that are buffered until the result of `subscribe` is sent.
+    /// Further notifications are dropped.
     private static let heldLimit = 64
 
     enum Cause: Equatable {
@@ -48,7 +49,7 @@ struct CentrifugoSubscription {
         let filter: HeaderCondition?
         /// The position to report in the result.
         var position: Bookmark?
-        /// The publications after `position`; nil if the client has not recovered.
+        /// The publications after `position`; nil if no recovery took place or it failed.
         var recovered: [Sequenced]?
         var heldPushes: [[UInt8]] = []
 
@@ -137,7 +138,7 @@ struct CentrifugoSubscription {
         }
     }
 
-    /// Returns false if publications are missing between the client's position and the page.
+    /// Returns false if publications are missing between the client's position and the start of this page of history.
     private func recover(_ numbered: NumberedPage, _ holdsPublications: Bool) -> Bool {
         var page = numbered.page
         guard let setup, let since = setup.request.since, let newest = page.number, page.gaps.isEmpty else {
@@ -155,9 +156,9 @@ struct CentrifugoSubscription {
         while !holdsPublications, let record = page.messages.popLast()?.record, let message = record.message {
             page.cursor.rewind(record.partition(of: message), before: message.offset)
         }
-        // A client that comes from another node may have already received this node's newest messages there. Give the
-        // last recovered publication the newest offset, so that the client's next recovery does not repeat those
-        // messages.
+        // Each node numbers messages in its own order of arrival. A client that comes from another node may already
+        // have the messages that are newest on this node. So give the last recovered publication this node's newest
+        // offset. Otherwise, the client's next recovery would repeat those messages.
         if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }
         setup.position = Bookmark(issuer: numbered.newest.issuer, number: offset)
         setup.recovered = page.messages
@@ -176,8 +177,8 @@ struct CentrifugoSubscription {
         outbox.request(.numberedHistory(history), for: .subscription(channel.topic))
     }
 
-    /// Returns a `SubscribeResult`. If the server API made the subscription, returns the push `Subscribe` instead,
-    /// which has different field numbers.
+    /// Returns a `SubscribeResult`. If the server API made the subscription, returns a push of type `Subscribe`
+    /// instead, which has different field numbers.
     func result(at now: WallTime) -> CentrifugoField.Value {
         let (position, isPush) = (isPositioned ? setup?.position : nil, cause == .serverAPI)
         var fields: [CentrifugoField] = [

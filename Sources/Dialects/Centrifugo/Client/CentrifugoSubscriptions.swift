@@ -70,8 +70,9 @@ struct CentrifugoSubscriptions {
         remove(topic, &outbox)
         if case .command(let id) = subscription.cause { return outbox.fail(error, id: id) }
         if subscription.cause == .connect { connectingCount -= 1 }
-        // Close the connection, because a client can retry a server-side subscription only by reconnecting. A
-        // subscription that the application asked for must not fail silently.
+        // Close the connection in two cases:
+        // - The error is temporary. A client can retry a server-side subscription only by reconnecting.
+        // - The application asked for the subscription, so the failure must not go unnoticed.
         if error.isTemporary || subscription.grant != nil { outbox.fail(CentrifugoError(.serverError, error.detail)) }
     }
 
@@ -88,7 +89,7 @@ struct CentrifugoSubscriptions {
 
     mutating func renew(_ topic: TopicName, with grant: CentrifugoGrant) { subscriptions[topic]?.grant = grant }
 
-    /// - Parameter id: the client's command; 0 if the node ends the subscription.
+    /// - Parameter id: the id of the client's command; 0 if the node ends the subscription.
     mutating func remove(_ topic: TopicName, answering id: UInt64 = 0, _ outbox: inout CentrifugoOutbox) {
         subscriptions[topic] = nil
         outbox.request(.unsubscribe([TopicFilter(topic)]), for: .unsubscribe(id: id))
@@ -116,10 +117,11 @@ struct CentrifugoSubscriptions {
     }
 }
 
-/// Commands that wait until the connection, or the subscription to their channel, is set up. Clients do not wait for
-/// one reply before they send the next command.
+/// Commands that wait until the connection, or the subscription to their channel, is set up. The queue is needed
+/// because clients send their next command without waiting for a reply.
 struct CentrifugoBacklog {
-    /// The waiting commands, by the topic that they wait for. Those under the key nil wait for `connect` to finish.
+    /// The waiting commands, grouped by the topic whose subscription they wait for. The commands under the key nil wait
+    /// for `connect` to finish.
     private var commands: [TopicName?: [CentrifugoCommand]] = [:]
     private var count = 0
     private var bytes = 0

@@ -6,14 +6,16 @@ struct CentrifugoError: Error {
     /// What was wrong. The error message consists of Centrifugo's standard text followed by this detail.
     let detail: String?
 
-    /// Codes below 1000 are error replies. The others are close codes: clients reconnect only after those below 3500.
+    /// Codes below 1000 are sent in error replies. Higher codes close the connection. Clients reconnect only if the
+    /// close code is below 3500.
     enum Code: UInt16 {
         case internalServerError = 100
         case unknownChannel = 102
         case permissionDenied, methodNotFound, alreadySubscribed, limitExceeded, badRequest, notAvailable, tokenExpired
         case tooManyRequests = 111
         case unrecoverablePosition
-        /// A responder has failed. Centrifugo reserves codes of 400 and above for applications.
+        /// The client that answers an RPC (the responder) has failed. Centrifugo reserves codes of 400 and above for
+        /// applications.
         case responderFailed = 500
         case shutdown = 3001
         case serverError = 3004

@@ -6,7 +6,7 @@ import Model
 enum CentrifugoPublication {
     /// Holds the publisher's ``CentrifugoInfo``. Only messages from Centrifugo clients have it.
     static let infoHeader = ":centrifugo-info"
-    /// Marks a message that history and recovery leave out.
+    /// Marks a message that is excluded from history and recovery.
     static let skipHeader = ":centrifugo-skip"
 
     static func fields(of message: Message, offset: UInt64?) -> [CentrifugoField] {
@@ -62,8 +62,8 @@ struct CentrifugoInfo {
 }
 
 extension CentrifugoInfo {
-    /// Reads the stored form. Input in any other form gives an empty info, because members from other protocols can
-    /// have any presence state.
+    /// Reads the stored form. Any other input results in an empty value and no error, because clients of other
+    /// protocols can set any presence state.
     init(json: [UInt8]) {
         do {
             let reader = try CentrifugoReader(json: json)

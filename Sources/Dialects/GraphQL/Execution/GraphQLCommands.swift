@@ -2,7 +2,7 @@ import Broker
 import JSON
 import Model
 
-/// Converts fields into commands for the core.
+/// Converts fields into commands for the broker.
 enum GraphQLCommands {
     static func query(_ field: String, _ arguments: GraphQLArguments) throws(GraphQLError) -> Command {
         switch field {
@@ -131,13 +131,13 @@ enum GraphQLCommands {
 }
 
 extension GraphQLResolved {
-    /// Converts the core's reply to the value of a field. Throws if the core refused the command.
+    /// Converts the broker's reply to the value of a field. Throws if the broker refused the command.
     init(_ reply: Reply, field: String) throws(GraphQLError) {
         switch reply {
         case .topics(let topics, _): self = .list(topics.map { .object(.topic($0)) })
         case .topic(let description):
-            // This reply serves two cases: the query `topic` needs the whole description, and a topic in a list needs
-            // one field of it.
+            // Two kinds of field get this reply. The query `topic` needs the whole description. A field of a topic in a
+            // list needs only one value from the description.
             let object = GraphQLObject.topicDescription(description)
             guard case .value(let value) = try object.detail(field) else {
                 preconditionFailure("a description has all its fields")

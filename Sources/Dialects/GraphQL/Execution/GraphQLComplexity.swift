@@ -1,13 +1,13 @@
 /// Estimates the cost of a request before it is executed.
 ///
-/// A field costs 1, a field that sends a command to the broker costs 10, and a page of history costs 500. The cost of a
-/// list's fields is multiplied by the list's maximum length. Lists in introspection are not multiplied, because the
-/// schema fixes their length.
+/// A field costs 1, a field that sends a command to the broker costs 10, and a page of history costs 500. The cost of
+/// the fields inside a list is multiplied by the list's maximum length. Lists in introspection are not multiplied,
+/// because the schema fixes their length.
 enum GraphQLComplexity {
     /// The cost of a field that sends a command to the broker.
     static let commandCost = 10
-    /// The cost of a page of history. It does not depend on the number of messages: a page can be as large as a
-    /// megabyte, and all pages of a request are in memory until its response is complete.
+    /// The cost of a page of history. The cost is the same for any number of messages, because even a short page can be
+    /// as large as a megabyte. All pages of a request stay in memory until the response is complete.
     static let historyCost = 500
 
     static func check(

@@ -7,7 +7,7 @@ import Model
 /// Each round resolves the whole request from the replies received so far, and returns the commands that still need to
 /// run. When no commands remain, the response is complete.
 ///
-/// All fields of a mutation are sent in one round. The core runs their commands in order, so each takes effect before
+/// All fields of a mutation are sent in one round. The broker runs their commands in order, so each takes effect before
 /// the next (§6.2.2).
 struct GraphQLExecution: Sendable {
     let plan: GraphQLPlan
@@ -23,7 +23,7 @@ struct GraphQLExecution: Sendable {
     /// The error that aborts execution when the response exceeds its size limit.
     private var excess: GraphQLError?
 
-    /// The error to report if the core's reply does not match the command.
+    /// The error to report if the broker's reply does not match the command.
     static let unexpectedReply = Refusal.internal("the broker sent an unexpected reply")
 
     /// The maximum number of errors in a response. Additional errors are omitted.
@@ -50,7 +50,7 @@ struct GraphQLExecution: Sendable {
         self.root = root ?? (plan.operation.kind == .mutation ? .mutation : .query)
     }
 
-    /// Adds the core's reply to a command.
+    /// Adds the broker's reply to a command.
     mutating func addReply(_ path: [GraphQLError.PathPart], _ reply: Reply) { replies[path] = reply }
 
     /// Runs the next round.
@@ -155,7 +155,7 @@ struct GraphQLExecution: Sendable {
         }
         let location = group.first.location
         do {
-            // A subscription's arguments were read when it started. Its events do not need them.
+            // A subscription's arguments were read when it started. They are not read again for each event.
             let definitions = plan.operation.kind == .subscription && path.isEmpty ? [] : field.arguments
             let arguments = try GraphQLCoercion(schema: RoostSchema.schema).arguments(
                 definitions, given: group.first.arguments, variables: plan.collection.variables, at: location)
@@ -174,7 +174,7 @@ struct GraphQLExecution: Sendable {
         }
     }
 
-    /// Returns a field's value, or `nil` if the core has not replied yet.
+    /// Returns a field's value, or `nil` if the broker has not replied yet.
     private mutating func resolve(
         _ field: String, _ arguments: GraphQLCoercion.Values, of object: GraphQLObject,
         at path: [GraphQLError.PathPart], _ fieldPath: [GraphQLError.PathPart]

@@ -93,8 +93,8 @@ enum GraphQLIntrospection: Sendable {
         }
     }
 
-    /// Resolves an introspection field, such as `name`, that is common to fields, arguments, enum values and
-    /// directives. Nothing in the schema is deprecated.
+    /// Resolves one of the introspection fields that all schema elements have, such as `name`. The elements are fields,
+    /// arguments, enum values and directives. Nothing in the schema is deprecated.
     private static func common(_ field: String, _ name: String, _ description: String?) -> GraphQLResolved {
         switch field {
         case "name": .text(name)

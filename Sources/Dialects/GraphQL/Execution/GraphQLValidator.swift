@@ -1,8 +1,8 @@
-/// Validates a document against the schema (GraphQL October 2021 §5). Skips rules that cannot cause errors in
-/// execution.
+/// Validates a document against the schema (GraphQL October 2021 §5). Skips the rules whose violation cannot cause
+/// errors in execution.
 ///
-/// The validator walks each operation and expands fragments where they are used. This lets a single pass also measure
-/// the depth and find conflicting fields. The number of visited fields is limited.
+/// The validator walks each operation and expands fragments where they are used. The same pass also measures the depth
+/// and finds conflicting fields. The number of visited fields is limited.
 struct GraphQLValidator {
     private let document: GraphQLDocument
     private let schema: GraphQLSchema
@@ -182,8 +182,8 @@ struct GraphQLValidator {
         _ spread: inout Set<String>
     ) throws(GraphQLError) {
         for selection in selections {
-            // Fragments also count towards the limit: a fragment that spreads thousands of others may be used by
-            // thousands of fields.
+            // Fragments also count towards the limit. One fragment may include thousands of other fragments, and
+            // thousands of fields may use it.
             visited += 1
             guard visited <= limits.complexity else {
                 throw GraphQLError(

@@ -42,7 +42,7 @@ struct GraphQLError: Error, Equatable, Sendable {
         self.code = code
     }
 
-    /// Creates the error for a field that the core refused.
+    /// Creates the error for a field that the broker refused.
     init(_ refusal: Refusal, at location: Location?, path: [PathPart]) {
         message = refusal.sentence
         locations = location.map { [$0] } ?? []

@@ -79,7 +79,7 @@ extension MQTTFieldReader {
     fileprivate mutating func packet(
         _ kind: MQTTPacket.Kind, firstByte: UInt8, _ version: MQTTVersion
     ) throws(MQTTFailure) -> MQTTPacket {
-        // MQTT 3.1 sets the flag DUP in every packet that it sends again.
+        // An MQTT 3.1 client sets the DUP flag in every packet that it resends.
         let hasValidFlags = (version == .v31 ? firstByte & ~8 : firstByte) == kind.firstByte
         switch kind {
         case .publish: return .publish(try publish(flags: firstByte, version))
@@ -133,8 +133,8 @@ extension MQTTFieldReader {
     ) throws(MQTTFailure) -> MQTTPacket.Publish? {
         let properties = try properties(version, allowing: MQTTProperty.ofWill)
         let topic = try topicName()
-        // By default, a bridge has a will that reports its state under `$SYS`, which is read-only here. Accept the
-        // bridge, and drop that will.
+        // By default, a mosquitto bridge has a will message for a topic under `$SYS`. In Roost, `$SYS` is read-only.
+        // Accept the bridge, and drop its will message.
         if isBridge, topic.hasPrefix("$SYS/") {
             _ = try binary()
             return nil
@@ -191,8 +191,8 @@ extension MQTTFieldReader {
             ? .subscribe(id: id, subscriptions) : .unsubscribe(id: id, filters: subscriptions.map(\.text))
     }
 
-    /// Reads a reason code and properties. The sender may omit the properties. If it does, it may omit the reason code
-    /// too.
+    /// Reads a reason code and properties. The sender may omit the properties, or both the properties and the reason
+    /// code.
     private mutating func outcome(
         _ version: MQTTVersion, allowing allowed: [MQTTProperty]
     ) throws(MQTTFailure) -> (code: UInt8, properties: MQTTProperties) {

@@ -46,8 +46,8 @@ struct MQTTFieldReader {
 }
 
 extension String {
-    /// Decodes a string. Returns nil if receivers may treat it as malformed (§1.5.4). Forwarding such a string would
-    /// let a publisher disconnect the subscribers.
+    /// Decodes a string. Returns nil for a string that MQTT clients may treat as malformed (§1.5.4). A subscriber that
+    /// receives such a string may disconnect, so a publisher could use it to disconnect others.
     init?(mqtt bytes: some Collection<UInt8>) {
         guard bytes.count <= UInt16.max else { return nil }
         if bytes.allSatisfy({ $0 >= 0x20 && $0 < 0x7F }) {

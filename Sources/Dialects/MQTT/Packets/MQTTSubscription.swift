@@ -42,14 +42,15 @@ package struct MQTTSubscription: Equatable {
         guard !options.isNoLocal else { throw .violation("a shared subscription must not have the option No Local") }
     }
 
-    /// Adds No Local and Retain As Published, as a bridge expects. Without No Local, its messages would loop.
+    /// The subscription with the options No Local and Retain As Published, which a bridge expects. Without No Local,
+    /// the bridge would get its own messages back and forward them in a loop.
     var bridged: MQTTSubscription {
         var copy = self
         copy.options = Options(flags: options.flags | 4 | 8, identifier: options.identifier)
         return copy
     }
 
-    /// Translates a valid filter for the core. Returns nil if it has wildcards and is too long.
+    /// Translates a valid filter for the broker. Returns nil if it has wildcards and is too long.
     static func id(of text: String) -> ConsumerSubscription.ID? {
         let (group, filter) = split(text)
         do throws(TopicNameError) {
@@ -88,7 +89,7 @@ package struct MQTTSubscription: Equatable {
     }
 }
 
-// A consumer stores the options as their flags, followed by the identifier if there is one.
+// The stored form of the options: their flags, followed by the subscription identifier if there is one.
 extension MQTTSubscription.Options {
     init(stored: [UInt8]) {
         var reader = MQTTFieldReader(stored.dropFirst())

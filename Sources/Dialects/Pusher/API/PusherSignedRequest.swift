@@ -25,7 +25,7 @@ package struct PusherSignedRequest: Sendable {
     ) throws(PusherError) {
         let parameters = Dictionary(query.map { ($0.name.lowercased(), $0.value) }) { first, _ in first }
         guard parameters.count == query.count else { throw .invalid("each query parameter may occur only once") }
-        // Pusher's Python library leaves `/apps/ID` out when it terminates a user's connections.
+        // Pusher's Python library omits `/apps/ID` from the path of the request that terminates a user's connections.
         let id = segments.first == "apps" ? segments.dropFirst().first : nil
         if let id, apps[id: id] == nil { throw PusherError(status: 404, "no app has this id") }
         guard let app = apps[key: parameters["auth_key"] ?? ""], id ?? app.settings.id == app.settings.id else {

@@ -16,7 +16,7 @@ struct PusherChannelChanges {
     private var counts: [TopicName: Int] = [:]
     /// The departures that are held back, with their deadlines.
     private var held: [PusherWebhookEvent: MonotonicTime] = [:]
-    /// The departures that are held back, in order. An entry is ignored unless `held` still lists its event with the
+    /// The departures that are held back, in order. An entry is valid only if `held` still lists its event with the
     /// same deadline.
     private var departures: Deque<(change: Change, due: MonotonicTime)> = []
     /// The latest counts of large channels, which are reported together at `countsDue`.

@@ -34,7 +34,8 @@ package struct PusherWebhookEvent: Hashable, Sendable {
         isPublic = channel.kind == .public
     }
 
-    /// The event that undoes this one; nil if this one is neither an arrival nor a departure.
+    /// The event that undoes this event, such as the departure for an arrival; nil if this event is neither an arrival
+    /// nor a departure.
     var opposite: PusherWebhookEvent? {
         var opposite = self
         switch kind {

@@ -2,16 +2,19 @@ import DequeModule
 import JSON
 import Model
 
-/// The webhook events that this node must send for one app. One request is in flight at a time, which keeps the order.
+/// The webhook events that this node must send for one app. Only one request is in flight at a time, so the events stay
+/// in order.
 ///
-/// Anybody can cause events in public channels. These events wait in their own line, so that they cannot displace the
-/// events of other channels. If both lines are long, each gets half of a request.
+/// Anybody can cause events in public channels. These events wait in a separate queue, so that they cannot displace the
+/// events of other channels. If both queues are long, each queue fills half of a request.
 struct PusherWebhookQueue {
-    /// The maximum size of each line: 32 MiB, or about 100,000 events without data. Further ones are dropped.
+    /// The maximum size of each of the two queues (for public channels and for other channels): 32 MiB, or about
+    /// 100,000 events without data. Further events are dropped.
     static let byteLimit = 32 << 20
     /// Events are added to a request until it reaches this size, in bytes.
     static let batchBytes = 32 << 10
-    /// A failed request is retried only while its first event is younger than this. After that, its events are dropped.
+    /// How long a failed request is retried, counted from the time of its first event. After that, its events are
+    /// dropped.
     static let retryPeriod: Duration = .seconds(300)
     static let retryDelays: ClosedRange<Duration> = .seconds(1) ... .seconds(30)
 
@@ -90,7 +93,8 @@ struct PusherWebhookQueue {
         let publicBytes = min(publicLine.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedLine.bytes))
         let signed = signedLine.removeFirst(bytes: Self.batchBytes - publicBytes)
         let entries = signed + publicLine.removeFirst(bytes: publicBytes)
-        // Prefer the time of a signed event, so that old public events do not shorten its retries.
+        // The retry period starts at the time of the first entry. Events of signed (non-public) channels come first, so
+        // that an old public event cannot shorten their retry period.
         guard let first = entries.first else { return nil }
         batchCount += 1
         let events = entries.sorted { $0.number < $1.number }.map(\.event)

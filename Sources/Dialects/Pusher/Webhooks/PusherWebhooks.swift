@@ -4,8 +4,8 @@ import Model
 /// Decides which webhooks a node sends, so that the cluster sends each of them once.
 ///
 /// All nodes see the same clients join and leave channels. The node that has run longest is the *sender*. It sends the
-/// webhooks for these events, and tells the other nodes which events are done. The other nodes keep each event until it
-/// is done. If the sender stops, the next oldest node sends the remaining events.
+/// webhooks for these events, and tells the other nodes which events are done (delivered or dropped). The other nodes
+/// keep each event until it is done. If the sender stops, the next oldest node sends the remaining events.
 ///
 /// The webhooks for client events and cache misses are sent by the client's own node.
 package struct PusherWebhooks {
@@ -14,12 +14,15 @@ package struct PusherWebhooks {
     private var peers: [Origin] = []
     private var changes: PusherChannelChanges
     private var queues: [String: PusherWebhookQueue]
-    /// Events that the sender has not reported as done, by fingerprint.
+    /// The events that this node keeps in case it must take over, by fingerprint. An event is removed when the node
+    /// that sends the webhooks reports it as done.
     private var standby = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
-    /// Events that the sender reported as done before this node saw them.
+    /// Events that another node reported as done (delivered or dropped) before this node saw them.
     private var doneEarly = RecentValues<Void>(lifetime: PusherChannelChanges.grace)
-    /// Departures that this node reported because it lost contact with a peer. If the cause was a network partition,
-    /// this node must also report that the clients have returned. The sender on the other side never saw them leave.
+    /// Departures of clients that this node reported only because it lost contact with their node.
+    ///
+    /// If the cause was a network partition, the clients reappear later, and this node must report their return. No
+    /// other node will do so, because the nodes on the other side of the partition never saw the clients leave.
     private var presumedGone = RecentValues<Void>(lifetime: .seconds(86_400))
 
     package enum Effect {
@@ -81,7 +84,8 @@ package struct PusherWebhooks {
         // Skip clients that arrived before this node started: their webhooks were sent long ago. Also skip events that
         // the sender has already reported as done.
         guard change.since ?? startTime >= startTime, !doneEarly.remove(event.fingerprint) else { return }
-        // Keep only the latest state, so that this node does not report an outdated one if it becomes the sender.
+        // Keep only the latest state. This node may take over sending the webhooks, and must not report an outdated
+        // state then.
         _ = standby.remove(opposite.fingerprint)
         standby.insert(event, for: event.fingerprint, at: now)
     }
@@ -113,13 +117,14 @@ package struct PusherWebhooks {
     }
 }
 
-/// Values by fingerprint. A value is forgotten after its lifetime, or after ``limit`` later insertions.
+/// A cache of values, keyed by fingerprint. A value is forgotten when its lifetime ends, or when ``limit`` newer values
+/// have been inserted.
 private struct RecentValues<Value> {
     static var limit: Int { 100_000 }
 
     private let lifetime: Duration
     private var values: [UInt64: (value: Value, expiry: MonotonicTime)] = [:]
-    /// The insertions in order. An entry is outdated unless `values` still lists its key with the same expiry.
+    /// The insertions in order. An entry is valid only if `values` still lists its key with the same expiry.
     private var order: Deque<(key: UInt64, expiry: MonotonicTime)> = []
 
     init(lifetime: Duration) { self.lifetime = lifetime }
