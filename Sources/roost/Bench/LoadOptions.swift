@@ -85,7 +85,7 @@ struct LoadOptions: ParsableArguments {
             messageSize: size, atOnce: atOnce, timeout: .seconds(timeout))
     }
 
-    /// Prints the report. Throws if messages were lost, repeated or out of order, which exits the process with status
+    /// Prints the report. Throws if messages were lost, repeated or out of order. The process then exits with status
     /// 65.
     func conclude(_ report: LoadReport) throws(CommandFailure) {
         if client.json {

@@ -97,7 +97,7 @@ private func watch(
 }
 
 extension Disconnection {
-    /// Whether this connection used the address.
+    /// Whether this connection used the given address.
     fileprivate func isOf(_ other: ServerAddress) -> Bool {
         (try? NodeURL(other.description)).map { "\($0)" == address } ?? false
     }

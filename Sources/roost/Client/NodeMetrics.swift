@@ -33,7 +33,8 @@ struct NodeMetrics: Sendable {
     }
 }
 
-/// Runs a task with a timeout, because a suspended process accepts connections but never responds.
+/// Runs a task with a timeout. The timeout is needed because a node whose process is suspended accepts connections but
+/// never responds.
 func answer<Value: Sendable>(
     within limit: Duration, _ body: @escaping @Sendable () async throws -> Value
 ) async throws -> Value {

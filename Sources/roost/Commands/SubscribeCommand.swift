@@ -45,8 +45,7 @@ struct SubscribeCommand: AsyncParsableCommand {
                 for (index, topic) in topics.enumerated() {
                     group.addTask { try await follow(topic, after: topics[..<index], with: roost, progress) }
                 }
-                // Wait until one of the tasks ends, which happens when the requested number of messages has been
-                // written.
+                // Wait until one of the tasks ends. A task ends when the requested number of messages has been written.
                 _ = try await group.next()
                 group.cancelAll()
             }

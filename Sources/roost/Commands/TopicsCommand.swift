@@ -203,7 +203,8 @@ struct TopicsCommand: AsyncParsableCommand {
         func run() async throws {
             let rest = try RESTClient(client)
             let letters = try await rest.call(.GET, "/api/v1/topics/\(pathSegment("$dead/" + name))")
-            // The count is fixed at the start, so messages that fail again are not retried a second time.
+            // Count the dead letters once, at the start. A message that fails again becomes a new dead letter, and must
+            // not be retried a second time.
             let all = letters["messages"]?.unsigned ?? 0
             var (done, since): (UInt64, String) = (0, "beginning")
             while done < all {

@@ -50,7 +50,7 @@ struct TraceCommand: AsyncParsableCommand {
 }
 
 /// Formats a trace event as a line of text: the time, the last characters of the message's id, what happened, and to
-/// whom. Nil for events that only programs need.
+/// whom. Returns nil for events that are not shown to people.
 private func line(for event: JSONView, isFollowing: Bool) -> String? {
     func text(_ name: String) -> String { event[name]?.string ?? "" }
     func column(_ word: String) -> String { word + String(repeating: " ", count: max(1, 14 - word.count)) }
@@ -76,7 +76,7 @@ private func line(for event: JSONView, isFollowing: Bool) -> String? {
     case "more": what = "\(column(type))\(count) subscribers on \(node) are not listed: use --user to see one"
     case "left-out": what = "\(column(type))\(count) events: there were too many"
     case "ready": return isFollowing ? "Tracing new messages. Press Ctrl-C to stop." : nil
-    // Arrivals at a node are not printed. Only a failure to arrive gets a line.
+    // A message that arrives at a node is not printed. A line is printed only if a message fails to arrive.
     case "arrived": return nil
     default: what = "\(column(type))\(topic)\(reason)"
     }

@@ -9,7 +9,8 @@ struct ClusterChecks: Sendable {
 
     /// A cluster member is reported if it lags by more than this many records.
     private static let lagLimit = 10_000.0
-    /// Clock skew above this many seconds is reported, because skew makes messages appear in the wrong order.
+    /// If clocks differ by more than this many seconds, the check reports it. Clock skew makes messages appear in the
+    /// wrong order.
     private static let clockLimit = 0.5
     private static let timeout: Duration = .seconds(5)
 
@@ -18,7 +19,8 @@ struct ClusterChecks: Sendable {
         let name: String
         let id: String
         let state: String
-        /// Whether the node that was asked for the member list can replicate to this member.
+        /// Whether the first node can replicate to this member. The first node is the one that returned the member
+        /// list.
         let isConnected: Bool
         let address: ServerAddress?
         /// Why this member does not accept messages; nil if it accepts them.

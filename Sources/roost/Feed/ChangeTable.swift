@@ -1,6 +1,6 @@
 /// The tables and triggers that the feed adds to the source database. The change table lists the keys of changed rows.
 /// Each published table gets three triggers that write to the change table. A second table holds the feed's id. The
-/// feed adds them only with the operator's permission.
+/// feed adds these tables and triggers only with the operator's permission.
 struct ChangeTable {
     let file: SQLiteFile
 

@@ -67,7 +67,8 @@ struct FedTable: Equatable, Sendable {
         }
     }
 
-    /// The row's key as text. A single number or text is used unchanged; everything else becomes a JSON array.
+    /// The row's key as text. If the key is a single number or string, it is used unchanged. Any other key becomes a
+    /// JSON array.
     static func key(_ values: [SQLiteValue]) -> String {
         if values.count == 1, let key = values[0].key { return key }
         var writer = JSONWriter()

@@ -4,7 +4,8 @@ import Model
 ///
 /// The topics are the only record of what was published. At each start, and after a schema change, the feed compares
 /// each table with its topic and publishes the differences. So nothing is lost or published twice, even if the database
-/// changed while the feed was stopped. Changes are deleted from the database after their rows have been acknowledged.
+/// changed while the feed was stopped. The feed deletes an entry from its table of changes after the node has
+/// acknowledged the changed row.
 final class Feed {
     private let file: SQLiteFile
     private let changes: ChangeTable
@@ -16,10 +17,11 @@ final class Feed {
     private var (schema, comparedSchema): (Int64, Int64) = (-1, -1)
     private var id = ""
     private var warned: Set<String> = []
-    /// For each table, the number of the latest change that its last comparison covered.
+    /// For each table, the number of the newest change that was included when the table was last compared with its
+    /// topic.
     private var comparedThrough: [String: Int64] = [:]
-    /// For each published row, the number of the latest change that it includes. The feed reads a row's current value,
-    /// so that value may include changes that are still waiting in later batches.
+    /// For each published row, the number of the newest change that the published value includes. The feed always reads
+    /// the current value of a row. So the value may already include changes that the feed has not processed yet.
     private var publishedThrough: [RowKey: Int64] = [:]
 
     /// The options that the operator chose.
@@ -62,7 +64,7 @@ final class Feed {
             try await publish(ended.map { row(table.topic, $0, nil, newest) })
             count += ended.count
         }
-        // The comparison has covered these changes.
+        // The comparison of the tables with their topics has already published these changes.
         try changes.deleteChanges(through: newest)
         comparedSchema = schema
         return count
@@ -122,7 +124,8 @@ final class Feed {
     // MARK: Following
 
     private func followChanges() async throws(CommandFailure) -> Int {
-        // One transaction reads the changes and the rows, so that each row includes all its changes.
+        // Read the changes and the rows in one transaction, so that the value of each row includes all the changes that
+        // were read.
         let (last, newest, read, rows) = try file.transaction {
             () throws(CommandFailure) -> (Int64, Int64, [RowKey], [FedRow]) in
             let batch = try changes.changes(atMost: Self.batch)

@@ -70,7 +70,7 @@ enum SQLiteValue: Hashable, Sendable {
         }
     }
 
-    /// The value as a row's key; nil if only a JSON array can represent it.
+    /// The value as a row's key; nil if the key must be written as a JSON array instead.
     var key: String? {
         switch self {
         case .integer(let value): String(value)

@@ -27,7 +27,7 @@ private func write(_ bytes: [UInt8], to descriptor: Int32) {
         if count > 0 {
             rest = rest.dropFirst(count)
         } else if errno != EINTR && errno != EAGAIN {
-            // A closed pipe is a normal way to exit, but a full disk is an error.
+            // Exit with success if the reader has closed the pipe. Any other failure, such as a full disk, is an error.
             exit(errno == EPIPE ? 0 : 74)
         }
     }

@@ -8,7 +8,7 @@ struct ClusterActivity: Sendable {
     var topics: [Topic] = []
     /// Sorted by queued bytes, highest first.
     var connections: [Connection] = []
-    /// A sentence that explains what the user lacks permission to see.
+    /// A sentence that tells the user which data is hidden because of missing permissions.
     var note: String?
 
     struct Node: Sendable {

@@ -26,8 +26,9 @@ struct LastHour {
         }
     }
 
-    /// The activity as a table, oldest minute first. Each node counts all of the cluster's published messages, so the
-    /// table shows the highest count. Each node counts only its own deliveries, so the table adds them up.
+    /// The activity as a table, oldest minute first. For published messages, the table shows the highest count of any
+    /// node, because each node counts the messages of the whole cluster. For deliveries, the table shows the sum,
+    /// because each node counts only its own.
     var lines: [String] {
         var rows = [["TIME (UTC)", "PUBLISHED/S", "DELIVERED/S", "CONNECTIONS"]]
         for (time, nodes) in minutes.sorted(by: { $0.key < $1.key }) {

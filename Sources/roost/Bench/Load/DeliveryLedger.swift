@@ -1,7 +1,7 @@
 import Histogram
 
 /// Tracks published and delivered messages: finds lost, repeated and reordered messages for each subscriber and stream,
-/// and measures latency.
+/// and measures latency. A stream is one publisher's messages to one topic.
 struct DeliveryLedger {
     /// The delivery errors so far; all 0 if there are none.
     struct Faults: Equatable, Sendable {
@@ -11,7 +11,7 @@ struct DeliveryLedger {
         var repeated = 0
         /// Messages that were delivered after a later one of the same stream.
         var outOfOrder = 0
-        /// Messages of a topic to which the receiver had not subscribed, or that were never published.
+        /// Unexpected messages: the receiver had not subscribed to their topic, or they were never published.
         var strayed = 0
 
         var isEmpty: Bool { self == Faults() }
@@ -26,8 +26,8 @@ struct DeliveryLedger {
 
     /// The number of published messages, by stream.
     private var published: [UInt32]
-    /// One ring buffer per stream, indexed by the low bits of the message number. Each entry holds the number of
-    /// subscribers that have yet to receive the message, and the time the message was due.
+    /// One ring buffer per stream, indexed by the low bits of the message number. Each entry holds two values: how many
+    /// subscribers still need the message, and when the message was scheduled to be published.
     private var open: [(remaining: Int32, since: UInt64)]
     private let ringBits: Int
 
@@ -35,7 +35,7 @@ struct DeliveryLedger {
     private(set) var inFlight = 0
     /// The number of deliveries.
     private(set) var deliveries = 0
-    /// The time in nanoseconds from when a message was due until a subscriber received it.
+    /// The time in nanoseconds from when a message was scheduled to be published until a subscriber received it.
     private(set) var latency = Histogram<UInt64>(numberOfSignificantValueDigits: .three)
 
     /// - Parameter window: the maximum number of messages in flight. Each stream's ring buffer has at least this many
@@ -49,8 +49,8 @@ struct DeliveryLedger {
         open = Array(repeating: (0, 0), count: plan.streams.count << ringBits)
     }
 
-    /// Returns the number of a stream's next message. Returns nil if an earlier message that is still in flight
-    /// occupies the same ring buffer slot.
+    /// Returns the number of a stream's next message. Returns nil if the ring buffer has no room for it, because an
+    /// earlier message in the same slot is still in flight.
     func next(_ stream: Int) -> UInt32? {
         let number = published[stream]
         return open[slot(stream, number)].remaining == 0 ? number : nil

@@ -14,8 +14,8 @@ extension LoadClient {
 
     /// Opens connections, at most `atOnce` at the same time, until all are ready.
     ///
-    /// If the node refuses a connection with 503 or closes it, the client retries after `Retry-After`, or else after
-    /// 0.1 to 0.3 s.
+    /// If the node refuses a connection with 503 or closes it, the client retries after `Retry-After`. Without that
+    /// header, it retries after 0.1 to 0.3 s.
     /// - Throws: if the broker refuses for another reason, or no connection has become ready within the timeout.
     mutating func open(_ range: Range<Int>) throws(CommandFailure) -> Opened {
         let began = LoadClock.now

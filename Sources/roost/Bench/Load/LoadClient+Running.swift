@@ -4,7 +4,7 @@ import WebSocket
 enum Pacing: Equatable, Sendable {
     /// At most this many messages are in flight. A new one is published when one of them has reached all subscribers.
     case window(Int)
-    /// A fixed rate per second. Latency is measured from when a message was due.
+    /// A fixed rate per second. Latency is measured from the time at which a message was scheduled to be published.
     case rate(Double)
 }
 
@@ -99,8 +99,8 @@ private struct RunProgress {
 
     func isOver(_ now: UInt64) -> Bool { now >= last || !hasMoreMessages }
 
-    /// The timeout for socket events, in milliseconds. With a fixed rate, it is 0 in the last 2 ms before a message is
-    /// due, because a wait can overshoot by a millisecond.
+    /// The timeout for socket events, in milliseconds. With a fixed rate, the timeout is 0 during the last 2 ms before
+    /// a message is due. A wait can take a millisecond longer than requested, which would delay the message.
     func timeout(at now: UInt64) -> Int32 {
         guard case .rate = pacing, hasMoreMessages else { return 100 }
         return due > now + 2_000_000 ? Int32(min(100, (due - now) / 1_000_000 - 1)) : 0

@@ -3,8 +3,8 @@ import WebSocket
 
 /// Runs all connections of a load test on one thread with epoll and one read buffer.
 ///
-/// Processing a delivery allocates nothing: it searches for the tilde that starts the message's ``Stamp``, and updates
-/// one table entry. The client expects every message to be complete in one frame.
+/// Processing a delivery allocates no memory. The client searches for the tilde that starts the message's ``Stamp``,
+/// and updates one table entry. The client expects every message to be complete in one frame.
 struct LoadClient: ~Copyable {
     let plan: LoadPlan
     let settings: LoadSettings
@@ -15,7 +15,8 @@ struct LoadClient: ~Copyable {
     var poller: Poller
     /// All connections: publishers first, then subscribers.
     var connections: [LoadConnection]
-    /// The connections to retry, and when: those that failed, and those whose requests must be repeated.
+    /// The connections to retry, each with the time of its retry. A connection is retried if it failed, or if its
+    /// requests must be repeated.
     var postponed: [(due: UInt64, index: Int)] = []
     /// The number of connections that are being opened.
     var openingCount = 0

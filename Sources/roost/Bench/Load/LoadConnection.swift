@@ -52,10 +52,10 @@ struct LoadConnection {
 
     /// Turns off delayed acknowledgements, for a connection that only receives from now on.
     ///
-    /// A socket that has sent a reply delays its TCP acknowledgements, to send them with the next reply (tcp(7),
-    /// `TCP_QUICKACK`). On loopback, late acknowledgements are processed inside the server's `send`, which makes that
-    /// call about a third slower. That would skew the results against brokers whose subscribers must send something
-    /// first.
+    /// Once a socket has answered received data, Linux delays its TCP acknowledgements, in order to send them with the
+    /// next answer (tcp(7), `TCP_QUICKACK`). On loopback, late acknowledgements are processed inside the server's
+    /// `send`, which makes that call about a third slower. That would be unfair to brokers whose subscribers must send
+    /// something before they receive messages.
     func disableDelayedAcknowledgements() {
         var yes: Int32 = 1
         setsockopt(descriptor, Int32(IPPROTO_TCP), TCP_QUICKACK, &yes, socklen_t(MemoryLayout<Int32>.size))

@@ -95,8 +95,7 @@ struct LoadRun {
         report.faults = client.ledger.verdict()
     }
 
-    /// Closes all connections. Subscribers are closed first, because they would otherwise be notified that their topic
-    /// was deleted.
+    /// Closes all connections. Subscribers are closed first, so that they are not notified when the topics are deleted.
     private func disconnect(_ client: inout LoadClient) throws(CommandFailure) {
         client.close(client.subscribers)
         try client.removeTopics()

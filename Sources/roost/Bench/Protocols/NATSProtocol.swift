@@ -1,5 +1,5 @@
-/// The NATS client protocol in binary frames. If a ping shares a frame with messages, it is not answered. So a server
-/// with a short `ping_interval` may close the connection during a long benchmark.
+/// The NATS client protocol in binary frames. This client does not answer a ping that arrives in the same frame as
+/// messages. A server with a short `ping_interval` may therefore close the connection during a long benchmark.
 struct NATSProtocol: LoadProtocol {
     let name = "nats"
     let subprotocol: String? = nil

@@ -19,7 +19,7 @@ struct LoadReport {
     var seconds = 0.0
     /// Bytes and reads during the measurement.
     var tally = LoadTally()
-    /// The time from when a message was due until it was delivered.
+    /// The time from when a message was scheduled to be published until it was delivered.
     var latency: Histogram<UInt64>?
     /// The groups of connections, and how long opening them took.
     var openings: [(name: String, opened: LoadClient.Opened)] = []
