@@ -12,7 +12,8 @@ extension JSONView {
 
     /// The values of an array in order. Empty for other types.
     ///
-    /// Each element takes 32 bytes of memory. For an array of single digits, that is 16 times the length of the text.
+    /// Each element takes 32 bytes of memory. For an array of single digits, the result is 16 times as large as the
+    /// JSON text.
     package func elements() -> [JSONView] {
         guard kind == .array else { return [] }
         return walk { walker in

@@ -1,5 +1,6 @@
 extension JSONView {
-    /// The unescaped text of a string, with very long runs of combining marks split; `nil` for other types.
+    /// The unescaped text of a string; `nil` for other types. Very long sequences of combining marks are split, so that
+    /// comparing and hashing the text stays fast.
     package var string: String? { exactString?.streamSafe }
 
     /// The unescaped text of a string; `nil` for other types. Comparing or hashing it can take quadratic time.

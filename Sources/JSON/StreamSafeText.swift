@@ -4,8 +4,8 @@ extension String {
 
     /// The text, with the invisible U+034F inserted into very long runs of combining marks (as in UAX #15 §13).
     ///
-    /// This keeps the runs short. Swift sorts the marks in each run whenever it compares or hashes a string, and this
-    /// takes quadratic time.
+    /// The inserted character splits a long run into short runs. That matters because Swift sorts the marks in each run
+    /// whenever it compares or hashes a string, and the sorting takes quadratic time.
     package var streamSafe: String {
         // In UTF-8, all combining marks start with 0xCC or a higher byte.
         guard utf8.count > 2 * Self.combiningMarkLimit, utf8.contains(where: { $0 >= 0xCC }) else { return self }

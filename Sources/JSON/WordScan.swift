@@ -1,8 +1,8 @@
 /// Searches strings eight bytes at a time.
 ///
-/// The tests are from "Bit Twiddling Hacks" (Sean Eron Anderson), *Determine if a word has a byte less than n*. A
-/// borrow in their subtraction can cause false matches, but only after the first true match. That is harmless, because
-/// only the first match is used.
+/// The bit tricks are from "Bit Twiddling Hacks" (Sean Eron Anderson), *Determine if a word has a byte less than n*.
+/// They use a subtraction whose borrow can cause false matches, but only in bytes after the first true match. That is
+/// harmless, because only the first match is used.
 enum WordScan {
     private static let ones: UInt64 = 0x0101_0101_0101_0101
     private static let highBits: UInt64 = 0x8080_8080_8080_8080

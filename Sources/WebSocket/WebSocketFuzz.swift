@@ -1,8 +1,9 @@
 /// Reads bytes as a stream of frames, as a whole and in pieces, and traps if the results differ. For fuzzers and
 /// property tests.
 ///
-/// The first byte selects the role, whether compression is enabled, and the size of the pieces. The message limit is 4
-/// KiB. The bytes are also read as an HTTP head and as a compressed message, and they are compressed and decompressed.
+/// The first byte selects the role, whether compression is enabled, and the size of the pieces. The message limit is
+/// 4 KiB. The same bytes are also parsed as an HTTP head and as a compressed message. Finally, they are compressed and
+/// decompressed again.
 package func fuzzWebSocket(_ bytes: UnsafeRawBufferPointer) {
     guard let choice = bytes.first else { return }
     let stream = UnsafeRawBufferPointer(rebasing: bytes.dropFirst())

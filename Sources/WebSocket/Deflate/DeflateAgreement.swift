@@ -29,7 +29,7 @@ package struct DeflateAgreement: Equatable, Sendable {
             case ("server_no_context_takeover", nil), ("client_no_context_takeover", nil),
                 ("client_max_window_bits", nil):
                 break
-            // Only a hint about what the client will do. The server accepts any window.
+            // This parameter is only a hint about the window that the client will use. The server accepts any window.
             case ("client_max_window_bits", let value?):
                 guard Self.windowBits(value) != nil else { return nil }
             case ("server_max_window_bits", let value?):
@@ -54,15 +54,15 @@ package struct DeflateAgreement: Equatable, Sendable {
     }
 }
 
-/// The compression window: the maximum distance of a back-reference. There are only two sizes, so that receivers can
-/// share compressed messages.
+/// The compression window: the maximum distance of a back-reference. There are only two sizes, so that one compressed
+/// copy of a message can be sent to many receivers.
 package enum DeflateWindow: UInt8, Sendable, CaseIterable {
     /// 4 KiB, used for every client that accepts this size. Most chat messages are shorter than 4 KiB, and a larger
     /// window makes compression slower.
     case standard = 12
-    /// 512 bytes, for clients with a smaller window. A client may ask for as little as 256 bytes (8 bits), which zlib
-    /// does not support. Using 9 bits is still safe: zlib's back-references then reach at most 250 bytes (`MAX_DIST` in
-    /// deflate.h).
+    /// 512 bytes (9 bits), for clients whose window is smaller than 4 KiB. A client may ask for as little as 256 bytes
+    /// (8 bits), which zlib does not support. Using 9 bits is safe even for that client, because zlib's back-references
+    /// then reach at most 250 bytes (`MAX_DIST` in deflate.h).
     case narrow = 9
 
     /// Selects the largest window that fits within the client's window of `bits` bits.

@@ -5,11 +5,11 @@ import CZlib
 /// Needs about 40 KiB of memory after the first message. A node has one deflater for each event loop and window.
 package struct Deflater: ~Copyable {
     /// zlib's compression level, 1 to 9. For JSON messages of 250 to 2,000 bytes, level 4 is as fast as level 1, and
-    /// its output is at most 1 % larger than that of level 6. For longer messages, levels from 5 up take up to twice as
+    /// its output is at most 1 % larger than that of level 6. For longer messages, level 5 and higher can take twice as
     /// long.
     static let level: Int32 = 4
-    /// zlib's memory level, 1 to 9. Level 5 has a hash table of 4,096 entries, which is cleared for each message. The
-    /// default of 8 needs a third more time for a message of 300 bytes.
+    /// zlib's memory level, 1 to 9. Level 5 has a hash table of 4,096 entries, which is cleared for each message. With
+    /// zlib's default level of 8, a message of 300 bytes takes a third longer.
     static let memoryLevel: Int32 = 5
 
     private let window: DeflateWindow
@@ -26,8 +26,8 @@ package struct Deflater: ~Copyable {
         stream.deallocate()
     }
 
-    /// Compresses a message into the payload of its frame. If the result is larger than the message, send the message
-    /// uncompressed.
+    /// Compresses a message into the payload of its frame. If the result is larger than the message, the caller should
+    /// send the message uncompressed.
     package mutating func compress(_ message: [UInt8]) -> [UInt8] {
         let stream = openStream()
         let room = Int(deflateBound(stream, UInt(message.count))) + Self.flushRoom
@@ -48,8 +48,8 @@ package struct Deflater: ~Copyable {
         }
     }
 
-    /// The maximum number of bytes that a flush writes beyond the size that `deflateBound` returns: an empty stored
-    /// block, and padding to the next byte.
+    /// The maximum number of bytes that a flush writes in addition to the result of `deflateBound`. These bytes are an
+    /// empty stored block, and padding to the next byte.
     private static let flushRoom = 16
 
     private mutating func openStream() -> UnsafeMutablePointer<z_stream> {

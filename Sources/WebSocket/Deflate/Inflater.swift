@@ -80,8 +80,8 @@ final class Inflater {
 
     /// Appends the tail after the last byte of the message. Then ``decompress(atMost:)`` returns the last bytes.
     ///
-    /// No tail is appended if the message has no bytes, or if the peer ended it with a final deflate block. Both cases
-    /// are accepted.
+    /// No tail is appended if the message has no bytes, or if the peer ended it with a final deflate block. Neither
+    /// case is an error.
     func appendTail() {
         guard !isAtEnd, inputCount > 0 else { return }
         Self.tail.withUnsafeBytes { _ = copyInput($0, .none) }

@@ -96,8 +96,10 @@ struct OpenMessage: ~Copyable {
 }
 
 extension [UInt8] {
-    /// Grows the buffer if it is too small. Reserves twice the needed size, or just enough for the `expected` remaining
-    /// bytes if that is less. Always reserves at least 25 % extra, so that a message of many small fragments is not
+    /// Grows the buffer if it is too small.
+    ///
+    /// The new capacity is normally twice the needed size. It is less if the `expected` remaining bytes need less room.
+    /// But it is always at least 25 % above the needed size. Otherwise, a message of many small fragments would be
     /// copied for each fragment.
     mutating func makeRoom(for added: Int, expecting expected: Int) {
         let needed = count + added

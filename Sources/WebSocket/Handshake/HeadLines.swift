@@ -13,8 +13,8 @@ struct HeadLines {
             guard bytes.count < limit else { throw .tooLarge(limit: limit) }
             return nil
         }
-        // A carriage return is valid only at the end of a line. The head ends with an empty line, so every search
-        // for one succeeds.
+        // Returns nil if a carriage return is not followed by a line feed. The search for a carriage return needs no
+        // bounds check, because the head ends with an empty line.
         func line(at start: Int) -> Slice<UnsafeRawBufferPointer>? {
             var end = start
             while bytes[end] != 0x0D { end += 1 }
@@ -49,8 +49,8 @@ struct HeadLines {
         return nil
     }
 
-    /// The maximum number of consecutive non-ASCII bytes in a header. They could be combining marks, which Swift
-    /// compares in quadratic time.
+    /// The maximum number of consecutive non-ASCII bytes in a header. The limit is needed because these bytes could be
+    /// combining marks, which Swift compares in quadratic time.
     private static let nonASCIILimit = 1_024
 
     private static func hasLongNonASCIIRun(_ value: some Sequence<UInt8>) -> Bool {
@@ -62,15 +62,15 @@ struct HeadLines {
         return false
     }
 
-    /// Parses a header: a name, a colon without a space before it, and a value without control characters. Folded lines
-    /// are refused (RFC 9112 §5.2).
+    /// Parses a header line: a name, a colon and a value. There must be no space before the colon, and no control
+    /// character in the value. Folded lines are refused (RFC 9112 §5.2).
     private static func field(_ line: Slice<UnsafeRawBufferPointer>) -> HeaderFields.Field? {
         guard let colon = line.firstIndex(of: UInt8(ascii: ":")) else { return nil }
         let name = line[..<colon]
         let value = trimmed(line[line.index(after: colon)...])
         guard !name.isEmpty, name.allSatisfy(isToken), value.allSatisfy(isFieldContent) else { return nil }
         guard value.count <= nonASCIILimit || !hasLongNonASCIIRun(value) else { return nil }
-        // `Slice.indices` is not specialized, and would take longer than the parsing.
+        // Avoid `Slice.indices`. The compiler does not specialize it, so it would take longer than the parsing itself.
         return HeaderFields.Field(name: name.startIndex..<colon, value: value.startIndex..<value.endIndex)
     }
 }

@@ -1,7 +1,8 @@
 /// Finds the boundaries of requests on an HTTP/1 connection (RFC 9112 §6). Skips bodies without storing them.
 ///
-/// It accepts only unambiguous boundaries. If two parsers could disagree (two lengths, a length and chunks, an invalid
-/// line end), all further calls of ``next(_:)`` return ``Step/unclear``. This prevents request smuggling.
+/// It accepts only unambiguous boundaries. A request is ambiguous if it has two lengths, both a length and chunks, or
+/// an invalid line ending. After such a request, all further calls of ``next(_:)`` return ``Step/unclear``. This
+/// prevents request smuggling.
 package struct RequestFraming: Sendable {
     /// What the next bytes are.
     package enum Step: Equatable, Sendable {
@@ -24,7 +25,8 @@ package struct RequestFraming: Sendable {
         case unclear
     }
 
-    /// Why the last request is invalid. `nil` if it is valid, or if only its body is ambiguous.
+    /// Why the last request is invalid. The value is `nil` if the request is valid, or if only the end of its body is
+    /// ambiguous.
     package private(set) var problem: RequestProblem?
 
     private let headLimit: Int

@@ -4,7 +4,7 @@ package enum RequestProblem: Error, Equatable, Sendable, CustomStringConvertible
     case head(HeadError)
     /// `Content-Length` is not a number, is repeated, or is combined with `Transfer-Encoding` (RFC 9112 §6.3).
     case lengthInvalid
-    /// `Transfer-Encoding` has more than one item, or the request is HTTP/1.0 (RFC 9112 §6.3).
+    /// `Transfer-Encoding` has more than one item, or is used in an HTTP/1.0 request (RFC 9112 §6.3).
     case codingInvalid
     /// The body has a transfer coding other than `chunked` (RFC 9112 §6.1).
     case codingUnknown
