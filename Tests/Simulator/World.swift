@@ -14,10 +14,10 @@ package final class World {
     package private(set) var trace = Trace()
     /// The acknowledged messages, for the checks.
     package var acknowledgements = AcknowledgementLog()
-    /// Whether to check on the other nodes' disks that replicated records are there. Not possible in scenarios that
-    /// lose or replace disks.
+    /// Whether to check that records reported as replicated are really on the disks of other nodes. The check cannot be
+    /// used in scenarios that lose or replace disks.
     package var checksReplicas = false
-    /// Whether nodes may send a record before its predecessors. Only a node with a planted bug does that.
+    /// Whether nodes may send a record before its predecessors. Only a node with a deliberate bug does that.
     package var allowsEarlyRecords = false
     /// Limits that were exceeded.
     package var exceeded: [String] = []
@@ -81,7 +81,8 @@ package final class World {
         event.action()
     }
 
-    /// Adds an event to the trace. An event that is not shown is only added to its hash.
+    /// Adds an event to the trace. If `isShown` is false, the event only changes the trace's hash and is not kept as
+    /// text.
     package func logEvent(_ what: StaticString, node: Int, _ detail: UInt64 = 0, isShown: Bool = true) {
         trace.add(what, node: node, detail, at: now, isShown: isShown)
     }
@@ -90,7 +91,7 @@ package final class World {
 
     func randomChance(_ probability: Double) -> Bool { chance.chance(probability) }
 
-    /// Sends a packet to the process that runs on the target node when the packet arrives.
+    /// Sends a packet to a node. The receiver is whichever process runs on that node when the packet arrives.
     func transmit(
         _ packet: VirtualLinks.Packet, _ channel: VirtualNetwork.Channel, from: Int, boot: Boot, to: Int
     ) {

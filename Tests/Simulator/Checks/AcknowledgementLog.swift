@@ -2,7 +2,8 @@ import Model
 
 /// The messages that were acknowledged to publishers. None of them may be lost.
 package struct AcknowledgementLog {
-    /// A message that a node has sequenced. Its process knows later whether it became durable.
+    /// A message that a node has accepted. To find out later whether the message became durable, compare `sequence`
+    /// with the progress of `process`.
     private struct Entry {
         let topic: TopicName
         let payload: String

@@ -10,8 +10,8 @@ package struct Convergence {
         self.world = world
     }
 
-    /// Describes the first difference between two running nodes, or inside one node. nil if all nodes have the same
-    /// data.
+    /// Describes the first difference between two running nodes, or the first inconsistency within one node. It is nil
+    /// if all nodes have the same data.
     package var difference: String? {
         let running = world.nodes.compactMap(\.process)
         guard let first = running.first else { return "no node runs" }
@@ -37,7 +37,7 @@ package struct Convergence {
         return nil
     }
 
-    /// The journals in which two vectors differ.
+    /// Describes the journals (sequences of records) whose positions differ between two nodes.
     private static func describe(_ left: VersionVector, _ right: VersionVector) -> String {
         var journals: [String] = []
         for origin in Set(left.origins + right.origins).sorted() {
@@ -122,7 +122,8 @@ extension VirtualProcess {
         }
     }
 
-    /// Whether names of deleted topics are forgotten here, and how many are kept and forgotten.
+    /// Whether this node has purged the names of deleted topics, how many such names it still keeps, and how many it
+    /// has forgotten.
     package var deletedTopics: (isPurged: Bool, kept: Int, forgotten: Int) {
         let registry = ledger.sequencer.registry
         return (registry.isPurged, registry.deletedCount, registry.forgottenCount)

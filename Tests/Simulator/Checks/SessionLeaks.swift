@@ -1,7 +1,7 @@
 import Model
 
 extension World {
-    /// What running nodes still keep in memory about closed sessions.
+    /// The data about closed sessions that running nodes still keep in memory.
     package var sessionLeaks: [String] {
         nodes.compactMap { $0.process?.front }.flatMap(\.loops).flatMap(\.sessionLeaks)
             .filter { !$0.hasPrefix(".tracing.refusals.") }  // operators want to see these; their number is limited

@@ -2,8 +2,8 @@ import Clustering
 import Model
 
 extension World {
-    /// Checks every lane regularly from now on: it must never have more unacknowledged data than its window and one
-    /// frame.
+    /// Starts a regular check of every connection between nodes. The unacknowledged data on a connection must never
+    /// exceed the send window plus one frame.
     package func watchBounds() {
         for process in nodes.compactMap(\.process) {
             let settings = process.node.settings.replication

@@ -146,7 +146,8 @@ extension World {
         return true
     }
 
-    /// Has every node forget the names of deleted topics, as an operator does; false where the node does not run or refuses.
+    /// Runs an operator's purge on one node, which makes all nodes forget the names of deleted topics. Returns false if
+    /// the node is down or refuses.
     @discardableResult
     package func purge(on node: Int) -> Bool {
         guard let process = nodes[node].process, process.ledger.trouble == nil else { return false }
@@ -156,7 +157,8 @@ extension World {
         return true
     }
 
-    /// Removes a member, as an operator does on another node. Returns false if that node is down or refuses.
+    /// Removes the member `victim` by running the operator's command on `node`. Returns false if `node` is down or
+    /// refuses.
     @discardableResult
     package func remove(_ victim: Int, on node: Int) -> Bool {
         guard let process = nodes[node].process, process.ledger.trouble == nil, victim != node else { return false }

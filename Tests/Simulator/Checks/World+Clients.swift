@@ -20,7 +20,8 @@ extension World {
         return problems + disorder(of: clients, topics)
     }
 
-    /// Subscribers that received the messages of one connection in the wrong order.
+    /// Describes the subscribers that received messages in the wrong order. Order is checked among the messages that
+    /// were published on one connection.
     private func disorder(of clients: [VirtualClient], _ topics: [TopicName]) -> [String] {
         var problems: [String] = []
         for publisher in clients {

@@ -15,9 +15,10 @@ extension World {
     /// The schedules that a node knows; empty if it is down.
     package func schedules(on node: Int) -> [Schedule] { nodes[node].process?.ledger.registry.liveSchedules ?? [] }
 
-    /// Runs the scheduler of every running node. Each due run publishes a message with its due time.
+    /// Runs the scheduler of every running node. Each firing publishes a message that contains the time at which it was
+    /// due.
     ///
-    /// - Returns: the due times of all runs, on any node.
+    /// - Returns: the due times of all firings on all nodes.
     package func fire(_ schedulers: inout [Scheduler?], into topic: TopicName) -> [WallTime] {
         var fired: [WallTime] = []
         for (index, node) in nodes.enumerated() {

@@ -18,14 +18,16 @@ package struct FollowedTopic {
 
     /// The `since` value for the next subscription, as JSON.
     ///
-    /// - Parameter isReduced: whether a single entry replaces those of all ended runs of a node.
+    /// - Parameter isReduced: whether to shorten the cursor. One entry then replaces the entries for all past processes
+    ///   of a node.
     func since(isReduced: Bool) -> String {
         guard start != nil else { return fromBeginning ? #""beginning""# : "null" }
         let entries = (isReduced ? cursor.reduced : cursor).sorted
         return "{" + entries.map { #""\#($0.partition)":\#($0.offset)"# }.joined(separator: ",") + "}"
     }
 
-    /// A subscription is active at `cursor`. `missed` messages before that position are lost.
+    /// Records that a subscription has become active at `cursor`. `missed` is the number of messages that were lost
+    /// before that position.
     mutating func began(at cursor: Cursor, missed: UInt64) {
         if start == nil { start = cursor }
         for (partition, offset) in cursor.sorted {
@@ -43,7 +45,8 @@ package struct FollowedTopic {
         let earlier = sessions.updateValue(session, forKey: payload)
         if offset <= seen { return "\(payload) at \(partition) \(offset) came again: \(seen) was seen" }
         if offset != seen + 1 { return "\(payload) at \(partition) \(offset) comes after \(seen), without a gap" }
-        // A duplicate is allowed after a move: the new node may not have the copy that the client has seen.
+        // A duplicate is an error only within one session. After the client moves to another node, that node may
+        // deliver a different copy of a message that the client has already seen.
         if earlier == session { return "\(payload) came twice" }
         return nil
     }

@@ -15,7 +15,7 @@ package final class GroupClients {
     package var longJobs: Set<String> = []
     /// How many times each message was delivered to a member.
     package private(set) var deliveries: [String: Int] = [:]
-    /// When members were told that their acknowledgement was accepted.
+    /// For each message, the time at which a group member was told that its acknowledgement was accepted.
     private var acknowledgedAt: [String: MonotonicTime] = [:]
     /// Messages that were delivered again more than ``settlingTime`` after they were acknowledged.
     package private(set) var redelivered: [String] = []

@@ -17,7 +17,7 @@ struct PendingPublishes {
     /// How many messages the client has published.
     private(set) var lastNumber = 0
     private var waiting: [String: Message] = [:]
-    /// Messages that were acknowledged on the connection on which they were first sent, by connection.
+    /// The messages that were acknowledged without a reconnect in between, grouped by the connection that sent them.
     private(set) var acknowledgedAtOnce: [Int: [String]] = [:]
 
     init(client: String) {

@@ -35,7 +35,8 @@ package final class PresenceMembers {
         members.remove(at: index).leave(politely: random.chance(0.5))
     }
 
-    /// Makes clients join and leave at random times, `changes` times in all, with about `size` members at once.
+    /// Makes clients join and leave at random times. There are `changes` joins and leaves in total, and about `size`
+    /// members at any time.
     package func churn(_ changes: Int, around size: Int, within pause: Duration = .milliseconds(20)) {
         for _ in 0..<changes {
             let isFull = members.count { !$0.isGone } >= size

@@ -3,7 +3,7 @@ import Model
 /// Clients of all protocols that send random requests with extreme values. They disconnect at any moment: by
 /// themselves, when their token expires, or because the node closes the connection.
 package final class RandomClients: VirtualPeer {
-    /// The topics that they use.
+    /// The topics that the random clients use.
     package static let topics = ["open", "rows", "chat/1"]
 
     private unowned let world: World
@@ -39,7 +39,7 @@ package final class RandomClients: VirtualPeer {
 
     func disconnected(from connection: VirtualConnection) {}
 
-    /// Fills the placeholders of a request: `%n` with a number, `%t` a topic, `%p` a partition, `%d` a time.
+    /// Fills the placeholders of a request: `%n` is a number, `%t` a topic, `%p` a partition, and `%d` a time.
     private func filled(_ phrase: String) -> String {
         let parts = phrase.split(separator: "%", omittingEmptySubsequences: false)
         return parts.dropFirst().reduce(String(parts[0])) { text, part in

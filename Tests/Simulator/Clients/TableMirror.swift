@@ -51,8 +51,8 @@ package final class TableMirror: VirtualPeer {
 
     /// The differences between the copy and the table on a running node. Call it when the cluster is idle.
     ///
-    /// A version can be lost if its node lost power before it was synced. The client cannot know that, so such rows may
-    /// differ.
+    /// A version of a row is lost if the node that wrote it loses power before the sync. The client may already have
+    /// that version and is not told of the loss, so such rows are allowed to differ.
     package func differences(among keys: [String]) -> [String] {
         guard let process = world.nodes.compactMap(\.process).first else { return ["no node runs"] }
         let heads = process.ledger.sequencer.heads(of: table)

@@ -9,19 +9,20 @@ package final class VirtualClient: VirtualPeer {
     private var random: RandomSource
     /// The followed topics.
     private var followed: [TopicName: FollowedTopic] = [:]
-    /// A wildcard filter whose topics it follows, each from the first message.
+    /// A wildcard filter. The client follows every matching topic from its first message.
     private var wildcard: String?
     private var connection: VirtualConnection?
     private var isWanted = true
-    /// The node that it is connected to.
+    /// The node that the client is connected to.
     package private(set) var node: Int?
     /// The number of connections so far.
     package private(set) var connectionCount = 0
     /// The time that the client needs for each received text.
     package var slowness: Duration = .zero
-    /// The errors that it has detected.
+    /// The errors that the client has detected.
     package private(set) var violations: [String] = []
-    /// Whether it keeps all entries of its cursors, like clients from before one entry could cover several runs.
+    /// Whether the client sends its cursors with all entries, as older clients do. Otherwise, one entry replaces the
+    /// entries for several past processes of a node.
     package var keepsEveryEntry = false
     /// Whether a reported gap is an error.
     package var forbidsGaps = true
@@ -93,13 +94,14 @@ package final class VirtualClient: VirtualPeer {
         followed[topic]?.payloads.contains(payload) ?? false
     }
 
-    /// How many messages it has published.
+    /// How many messages the client has published.
     package var publishedCount: Int { publishing.lastNumber }
 
-    /// How many of its messages are not acknowledged.
+    /// How many of the client's messages are not acknowledged.
     package var unansweredCount: Int { publishing.count }
 
-    /// Its messages that were acknowledged on the connection on which they were first sent, by connection.
+    /// The client's messages that were acknowledged without a reconnect in between, grouped by the connection that sent
+    /// them.
     package var acknowledgedAtOnce: [Int: [String]] { publishing.acknowledgedAtOnce }
 
     func received(_ text: [UInt8], on connection: VirtualConnection) {
@@ -154,7 +156,8 @@ package final class VirtualClient: VirtualPeer {
         let isOK = fields["ok"]?.bool == true
         if id == "wildcard" {
             guard isOK, let data = fields["data"] else {
-                // The cursor may be ahead of this node. The final check finds messages that stay missing.
+                // Try again, because this node may not have reached the client's cursor yet. If messages never arrive,
+                // the final check reports them.
                 return world.after(.milliseconds(100)) { [weak self] in self?.subscribeWildcard() }
             }
             return beganWildcard(data)

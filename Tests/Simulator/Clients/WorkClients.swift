@@ -10,7 +10,8 @@ package final class WorkClients {
         self.world = world
         group = GroupClients(of: try TopicName("jobs"), in: world)
         requests = RequestClients(of: try TopicName("help"), in: world)
-        // Two nodes may write the same progress. This is not a repeated message.
+        // Two nodes may write the same progress of a queue group to `$groups`. The checks must not report that as a
+        // duplicate message.
         world.acknowledgements.ignored.insert(try TopicName("$groups"))
     }
 
@@ -29,9 +30,10 @@ package final class WorkClients {
         requests.ask(1, on: node)
     }
 
-    /// Returns lost jobs, dead letters, and new requests that get no answer. Call it when all faults have ended.
+    /// Returns the problems: lost jobs, dead letters, and new requests that get no answer. Call it when all faults have
+    /// ended.
     package func check() -> [String] {
-        // The earlier clients may have ended with their nodes.
+        // Connect new clients, because the earlier clients were disconnected if their nodes stopped.
         joinOnAllNodes()
         let asked = world.nodes.indices.flatMap { requests.ask(1, on: $0) }
         var unanswered: [String] { asked.filter { requests.outcomes[$0]?.result != "answered" } }

@@ -1,17 +1,17 @@
 import Clustering
 import Model
 
-/// A member that sends valid frames with nonsensical content: extreme numbers, journals and offsets that do not match,
-/// records of any kind at any place.
+/// A cluster member that sends well-formed frames with nonsensical content. Examples are extreme numbers, positions and
+/// offsets that do not match, and records of any kind at any position.
 package struct FaultyPeer {
     private let world: World
     private let target: Int
     private let index: Int
     private let topics: [TopicName]
-    /// How many items it has sent in well-formed frames, which the target had to process.
+    /// How many items the faulty peer has sent in well-formed frames. The target had to process all of them.
     package private(set) var taken = 0
 
-    /// - Parameter index: the node that it pretends to be.
+    /// - Parameter index: the node that the faulty peer pretends to be.
     package init(speakingAs index: Int, to target: Int, about topics: [TopicName], in world: World) {
         self.world = world
         self.target = target
@@ -32,7 +32,7 @@ package struct FaultyPeer {
 
     private func pick<Element>(_ elements: [Element]) -> Element { elements.randomElement(using: &world.random)! }
 
-    /// Small numbers, which often match existing data, and the largest valid ones.
+    /// Returns a small number, which often matches existing data, or a very large number.
     private func number() -> UInt64 {
         let greatest = ByteReader.ordinalLimit - 1
         return pick([0, 1, 2, 3, 5, UInt64.random(in: 0...50, using: &world.random), greatest - 1, greatest, .max])
@@ -77,7 +77,8 @@ package struct FaultyPeer {
     }
 
     private func record() -> Record {
-        // Often use the next expected position, because such records are processed further.
+        // Often use the next expected position, because the target then processes the record further instead of
+        // refusing it at once.
         let (origin, slot) = (origin(), slot())
         let held = world.nodes[target].process?.ledger.vector[origin, slot] ?? 0
         return Record(

@@ -50,7 +50,7 @@ package struct ForgedFiles {
         )
     }
 
-    /// Changes a file with a 24-byte header, which ends with the checksum of the rest.
+    /// Changes a file that has a 24-byte header. The header ends with the checksum of the rest of the file.
     private mutating func changeSealed(_ name: String) {
         guard var bytes = files[name], bytes.count > 24 else { return }
         overwrite(&bytes, 24..<bytes.count)
@@ -58,8 +58,8 @@ package struct ForgedFiles {
         files[name] = bytes
     }
 
-    /// Changes a frame in a segment's first batch. A frame is a length, a checksum of length and payload, and the
-    /// payload.
+    /// Changes a frame in a segment's first batch. A frame has three parts: the length, a checksum, and the payload.
+    /// The checksum covers the length and the payload.
     private mutating func changeRecord(in name: String) {
         guard var bytes = files[name], bytes.count > 68 + 16 else { return }
         var frames: [Range<Int>] = []

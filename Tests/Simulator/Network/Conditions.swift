@@ -2,7 +2,7 @@ import Model
 
 /// The quality of the network and the speed of the disks.
 package struct Conditions: Sendable {
-    /// The share of bus packets that are lost.
+    /// The fraction of packets that are lost on the bus (the TCP connections between nodes).
     package var busLoss = 0.0
     /// The share of gossip packets that are lost.
     package var gossipLoss = 0.0

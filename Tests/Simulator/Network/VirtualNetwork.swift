@@ -16,8 +16,8 @@ package struct VirtualNetwork {
         let to: Int
     }
 
-    /// A bus connection that waits because a partition blocked it. Like TCP, it tries again with doubling pauses (RFC
-    /// 6298 §5.5), and nothing arrives before a retry succeeds.
+    /// A connection between two nodes that a network partition has blocked. Like TCP, it retries with exponential
+    /// backoff (RFC 6298 §5.5). Nothing arrives until a retry succeeds.
     private struct Stall {
         var triesAt: MonotonicTime
         var pause: Duration
@@ -31,11 +31,11 @@ package struct VirtualNetwork {
 
     /// The current conditions.
     package var conditions = Conditions()
-    /// The partition that each node is in. Nodes in different partitions cannot reach each other. Empty if there is no
-    /// partition.
+    /// The side of the network partition that each node is on. Nodes on different sides cannot reach each other. Empty
+    /// if there is no partition.
     package var sides: [Int: Int] = [:]
     private var cuts: Set<Way> = []
-    /// Two nodes that exchange gossip, but no bus packets.
+    /// Two nodes that can exchange gossip, but whose TCP connections (the bus) are blocked.
     package var blockedBus: Set<Int> = []
     private var lastArrival: [Way: MonotonicTime] = [:]
     private var stalls: [Way: Stall] = [:]

@@ -2,7 +2,7 @@ import Broker
 import Journal
 import Model
 
-/// The ledger of one virtual event loop.
+/// Gives one simulated event loop access to the node's sequencer.
 final class LoopLedger: Ledger {
     private let ledger: VirtualLedger
     private let loop: Int

@@ -9,7 +9,7 @@ final class VirtualConnection {
     private(set) weak var loop: VirtualLoop?
     private unowned let world: World
     private let conversation: any Dialect
-    /// The conversation, if its dialect only translates requests and replies.
+    /// The protocol handler, if it is a simple one that only translates requests and replies; nil otherwise.
     private let translator: (any TranslatingDialect)?
     /// The additional sessions of the conversation, and the format of their events.
     private(set) var branches: [BranchID: (session: ConnectionID, form: BranchForm)] = [:]
@@ -22,7 +22,7 @@ final class VirtualConnection {
     private var lastDown = MonotonicTime.zero
     private var lastUp = MonotonicTime.zero
 
-    /// With more texts than this waiting, the connection counts as congested.
+    /// The connection counts as congested if more than this many texts are waiting.
     private static let limit = 32
     private static let delay: ClosedRange<Duration> = .microseconds(50)...(.milliseconds(2))
 
@@ -38,7 +38,7 @@ final class VirtualConnection {
     /// All sessions of the client.
     var sessions: [ConnectionID] { branches.values.map(\.session).sorted() + [id] }
 
-    /// Sends the requests that the dialect makes by itself.
+    /// Sends the requests that the protocol handler makes automatically at the start.
     func start() {
         let requests = conversation.initialRequests()
         if !requests.isEmpty { loop?.afterEffects { $0.receive(requests, from: self.id) } }

@@ -18,9 +18,9 @@ package final class VirtualDisk {
     var onDamage: (FoundDamage) -> Void = { _ in }
     private var isStopped = false
     private(set) var isStalled = false
-    /// Called when everything up to a local sequence survives a power failure.
+    /// Called when everything up to a local sequence number is synced, and so would survive a power failure.
     var onDurable: (UInt64) -> Void = { _ in }
-    /// Whether records are reported as stored before they are synced. This is a planted bug.
+    /// Whether records are reported as stored before they are synced. This is a deliberate bug, to test the checks.
     var acknowledgesBeforeSync = false
     /// Called when the disk starts or stops refusing records.
     var onStalled: (Bool) -> Void = { _ in }
@@ -70,7 +70,7 @@ package final class VirtualDisk {
     /// Adds records that a peer returned.
     func repair(_ records: [Record]) { log.repair(records) }
 
-    /// Stores the peers' answer for a run of missing records, and writes repairs.
+    /// Stores the peers' answer about a range of missing records, and writes the repairs to the log.
     func resolve(_ run: AbsentRun, _ outcome: RepairOutcome) {
         log.resolve(run, outcome)
         writeRepairs()
@@ -93,7 +93,7 @@ package final class VirtualDisk {
         answerParked()
     }
 
-    /// Reads one origin's records after a delay.
+    /// Reads the records of one origin (the process that wrote them) after a delay.
     func scan(_ scan: JournalRead, reply: @escaping (JournalChunk) -> Void) {
         later(duration(\.readTime)) { disk in
             do { reply(try disk.log.scan(scan)) } catch { preconditionFailure("a scan failed: \(error)") }
@@ -106,7 +106,7 @@ package final class VirtualDisk {
         later(duration(\.readTime)) { disk in reply(disk.log.ring(read)) }
     }
 
-    /// Reads a topic after a delay, once everything that the read waits for is appended.
+    /// Reads a topic after a delay. The read first waits until the records that it depends on are appended.
     func read(_ read: TopicRead, reply: @escaping (TopicPage) -> Void) {
         later(duration(\.readTime)) { disk in
             disk.parked.append((read, reply))
@@ -118,8 +118,8 @@ package final class VirtualDisk {
     func compact(at wall: WallTime) {
         compacting { log throws(StorageError) in
             guard let ticket = try log.beginCompaction(at: wall).ticket else { return }
-            // In the real node, another thread performs the ticket while the log is in use. So perform it at the start
-            // or at the end.
+            // In the real node, another thread does the compaction work (the ticket) while the log is in use. To
+            // simulate both extremes, do the work either before or after the delay, at random.
             let outcome = world.randomChance(0.5) ? ticket.perform(on: storage) : nil
             later(duration(\.syncTime)) { disk in
                 disk.compacting { log throws(StorageError) in

@@ -3,15 +3,15 @@ import Clustering
 import Journal
 import Model
 
-/// A node's sequencer, as replication uses it. Event loops use ``LoopLedger``.
+/// Gives replication access to a node's sequencer. Event loops use ``LoopLedger``.
 final class VirtualLedger: ReplicaLedger {
     var sequencer: Sequencer
     var mailboxes: LoopMailboxes
     /// Why writes are refused at present; nil if they are accepted.
     var trouble: String?
-    /// Called with every batch, in local sequence.
+    /// Called with every batch of records, in the order of their local sequence numbers.
     var onBatch: ([Sequenced], _ woken: [Int]) -> Void = { _, _ in }
-    /// Called for every skipped run of positions.
+    /// Called for every skipped range of positions.
     var onSkip: (AbsentRun) -> Void = { _ in }
     private let clock: () -> WallTime
 

@@ -1,11 +1,12 @@
 import Clustering
 import Model
 
-/// The encrypted sessions of a process: for each channel, the process of each peer that it has a session with.
+/// The encrypted sessions of a process with its peers. For each channel (bus and gossip), it records which process of
+/// each peer is at the other end.
 struct VirtualLinks {
     /// A packet on the network.
     enum Packet {
-        /// Starts a session. `echo` is the receiver's boot, if the sender already knows it.
+        /// Starts a session. `echo` is the receiver's boot id, if the sender already knows it.
         case hello(echo: Boot?)
         /// A message that only one process can decrypt.
         case sealed([UInt8], to: Boot)

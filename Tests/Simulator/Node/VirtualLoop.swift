@@ -33,7 +33,7 @@ final class VirtualLoop {
         for topic in topics { heads[topic.name] = sequencer.heads(of: topic.name) }
         var settings = ShardSettings()
         settings.pageMessages = 8
-        // A very low limit, so that a wildcard subscription for two topics needs several turns.
+        // A very low limit, so that a wildcard subscription for two topics needs several iterations of the event loop.
         settings.topicsPerTurn = 1
         shard = Shard(
             settings: settings, access: .standard, ledger: ledger,
@@ -80,7 +80,7 @@ final class VirtualLoop {
         branches[session] = nil
     }
 
-    /// The properties in which the shard still refers to closed sessions of this loop.
+    /// The properties of the broker state that still refer to closed sessions of this event loop.
     var sessionLeaks: [String] {
         func isOver(_ session: ConnectionID) -> Bool { connection(session) == nil && branches[session] == nil }
         return paths(in: shard) { value in

@@ -10,35 +10,35 @@ package final class VirtualNode {
         package var log = LogSettings()
         package var membership = MembershipSettings()
         package var loops = 1
-        /// How far the node's clock is wrong.
+        /// The error of the node's clock.
         package var skew: Duration = .zero
         /// Whether the clock is corrected before each start, as on a machine that asks a time server at boot.
         package var setsClockAtStart = false
         /// How long a jump of the clock must last before the node accepts it.
         package var clockAdoptionDelay = Calendar.adoptionDelay
-        /// A planted bug, to test whether the checks find it.
+        /// A deliberate bug, to test whether the checks find it.
         package var flaw: Flaw?
 
         package init() { log.reserveBytes = 16_384 }
     }
 
-    /// A planted bug.
+    /// A deliberate bug, to test whether the checks find it.
     package enum Flaw: CaseIterable, Sendable {
         /// Reports records as stored before they are synced.
         case acknowledgesBeforeSync
         /// Sometimes discards the records in a received frame but acknowledges the frame.
         case dropsRecordsOfFrames
-        /// Once discards a received frame with records but acknowledges it.
+        /// Discards one received frame that contains records, but acknowledges the frame. This happens only once.
         case skipsFrame
-        /// After a restart, keeps the old epoch and continues with the offsets found on disk.
+        /// After a restart, keeps the epoch of the previous process and continues with the offsets found on disk.
         case reusesOffsets
         /// Sometimes discards a record for an event loop.
         case losesMail
-        /// Sometimes discards the memory topics' records in a received frame but acknowledges the frame. Subscribers
-        /// must not notice it.
+        /// Sometimes discards the records of memory topics in a received frame, but acknowledges the frame. The node
+        /// must recover, so that subscribers miss nothing.
         case dropsMemoryRecordsOfFrames
-        /// Sometimes discards one record in a received frame. The next record of the same journal is then refused and
-        /// must be sent again.
+        /// Sometimes discards one record in a received frame. The next record in the same sequence (journal) is then
+        /// refused and must be sent again.
         case overlooksRecords
 
         /// The bugs that the checks must find.
@@ -61,12 +61,12 @@ package final class VirtualNode {
     package let id: NodeID
     package var settings: Settings
     package private(set) var storage = MemoryStorage()
-    /// How many times slower the disk is than the current conditions say.
+    /// The factor by which this node's disk is slower than the current ``Conditions`` specify.
     package var slowness = 1
     /// Whether ``Flaw/skipsFrame`` has happened.
     var hasSkippedFrame = false
     package private(set) var process: VirtualProcess?
-    /// Whether the node knows that an operator removed it. It then does not start again.
+    /// Whether the node knows that an operator removed it. A removed node does not start again.
     package internal(set) var isRemoved = false
     /// Called after a process has started.
     package var onStart: (VirtualProcess) -> Void = { _ in }
@@ -126,7 +126,8 @@ package final class VirtualNode {
         }
     }
 
-    /// Starts a new epoch, unless the planted bug is to keep the old one.
+    /// Starts a new epoch, which identifies the new process. With the deliberate bug ``Flaw/reusesOffsets``, keeps the
+    /// old epoch.
     private func beginRun() throws(LogError) -> IdentityFile {
         if settings.flaw == .reusesOffsets, let known = try IdentityFile.load(storage), known.epoch.rawValue > 0 {
             return known

@@ -27,7 +27,7 @@ extension VirtualProcess {
         }
     }
 
-    /// Applies the planted bug, if any, to a received frame.
+    /// Applies the deliberate bug, if any, to a received frame.
     private func applyFlaw(_ bytes: [UInt8]) -> [UInt8] {
         if node.settings.flaw == .skipsFrame { return skippingFrame(bytes) }
         if node.settings.flaw == .overlooksRecords { return withoutOneRecord(bytes) }
@@ -46,8 +46,8 @@ extension VirtualProcess {
         }
     }
 
-    /// Removes everything from the frame with a probability of 0.01, once in a run, so that it is acknowledged but its
-    /// records are lost.
+    /// Removes all items from a frame that contains records. The frame is then acknowledged, but its records are lost.
+    /// This happens to each frame with a probability of 0.01, but at most once per node.
     private func skippingFrame(_ bytes: [UInt8]) -> [UInt8] {
         guard !node.hasSkippedFrame, world.randomChance(0.01) else { return bytes }
         do {
@@ -65,7 +65,8 @@ extension VirtualProcess {
         }
     }
 
-    /// Sometimes removes one record that is followed by another one of the same journal.
+    /// Sometimes removes one record from a frame. It picks a record that is followed by another record in the same
+    /// sequence (journal).
     private func withoutOneRecord(_ bytes: [UInt8]) -> [UInt8] {
         guard world.randomChance(0.1), var frame = try? LaneFrame.decode(bytes) else { return bytes }
         func journal(_ item: LaneItem) -> JournalName? {

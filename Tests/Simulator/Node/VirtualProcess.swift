@@ -3,7 +3,7 @@ import Clustering
 import Journal
 import Model
 
-/// One run of a node: ledger, log thread, control plane and event loops, connected as in the real node.
+/// One process of a node: ledger, log thread, control plane and event loops, connected as in the real node.
 package final class VirtualProcess {
     package unowned let node: VirtualNode
     package let identity: IdentityFile
@@ -14,12 +14,12 @@ package final class VirtualProcess {
     package private(set) var plane: ControlPlane
     var links = VirtualLinks()
     private(set) var front: Front?
-    /// The local sequence up to which event loops were told that records are stored.
+    /// Event loops were told that all records up to this local sequence number are stored.
     package private(set) var storedThrough: UInt64 = 0
-    /// The local sequence up to which event loops were told that this node's records are replicated.
+    /// Event loops were told that this node's records up to this local sequence number are replicated.
     package private(set) var replicatedThrough: UInt64 = 0
     package private(set) var isRunning = true
-    /// This run's own records that are not reported as replicated yet, oldest first.
+    /// The records that this process wrote and that are not reported as replicated yet, oldest first.
     private var unreplicated: [(sequence: UInt64, slot: Slot, position: UInt64)] = []
     private var inbox: [ControlPlane.Input] = []
     private var isHandling = false
@@ -42,7 +42,8 @@ package final class VirtualProcess {
         disk = VirtualDisk(world: world, node: node, log: log)
         storedThrough = recovered.lastSequence
         let hostPort = VirtualLinks.hostPort(of: node.index)
-        // Membership would detect two runs with the same epoch. With this planted bug it must not.
+        // The deliberate bug `reusesOffsets` keeps the old epoch. Membership would notice two processes with the same
+        // start time, so give it the current time instead.
         let started = node.settings.flaw == .reusesOffsets ? node.wall : identity.epoch.start
         do {
             let local = try LocalMember(
@@ -178,7 +179,7 @@ package final class VirtualProcess {
         case .removed:
             world.logEvent("removed", node: node.index)
             node.isRemoved = true
-            // A real node restarts with a new id. For the simulation it is enough that this one stops.
+            // A real node restarts with a new id. For the simulation it is enough that the node stops.
             after(.microseconds(1)) { [unowned node] in node.stop(.killed) }
         case .conflict: preconditionFailure("seed \(world.seed): node \(node.index) met a process with its own id")
         case .malformed(let error, let peer):
@@ -194,7 +195,7 @@ package final class VirtualProcess {
         case .send(let peer, let frame):
             let peer = Self.index(of: peer)
             guard let peerBoot = links.bus[peer] else { return }
-            // The real bus has the same limit.
+            // The real transport between nodes has the same limit.
             guard frame.count <= VirtualLinks.frameLimit else {
                 return world.logEvent("frame refused", node: node.index, UInt64(frame.count))
             }

@@ -4,8 +4,8 @@ import Synchronization
 
 /// A directory in memory. It can simulate power failures, a full disk and damaged bits.
 ///
-/// A power failure loses a part of the unsynced data. Of each file a random prefix of the unsynced bytes stays, and its
-/// last bytes can be zeros. Each unsynced change to the directory is kept or lost independently.
+/// A power failure loses a part of the unsynced data. Each file keeps a random prefix of its unsynced bytes, and the
+/// end of that prefix may be replaced by zeros. Each unsynced change to the directory is kept or lost independently.
 package final class MemoryStorage: Storage {
     /// A file's content, and how much of it is synced.
     fileprivate struct File {
@@ -138,19 +138,19 @@ package final class MemoryStorage: Storage {
 
     // MARK: Faults
 
-    /// The most bytes in all files together. If the files already have more, every append fails.
+    /// The maximum total size of all files, in bytes. If the files are already larger, every append fails.
     package var capacity: Int {
         get { state.withLock { $0.capacity } }
         set { state.withLock { $0.capacity = newValue } }
     }
 
-    /// The error of every change; nil for none.
+    /// The error with which every change fails; nil if changes succeed.
     package var failure: StorageError? {
         get { state.withLock { $0.failure } }
         set { state.withLock { $0.failure = newValue } }
     }
 
-    /// The error of every sync; nil for none.
+    /// The error with which every sync fails; nil if syncs succeed.
     package var syncFailure: StorageError? {
         get { state.withLock { $0.syncFailure } }
         set { state.withLock { $0.syncFailure = newValue } }
@@ -168,7 +168,7 @@ package final class MemoryStorage: Storage {
     /// The total size of all files in bytes.
     package var size: Int { state.withLock { $0.size } }
 
-    /// The directory after a power failure. This one is not changed.
+    /// Returns a copy of the directory as it would be after a power failure. The original is not changed.
     package func afterPowerLoss(random: inout RandomSource) -> MemoryStorage {
         state.withLock { state in
             let other = MemoryStorage()
@@ -257,7 +257,8 @@ extension MemoryStorage.State {
 }
 
 extension MemoryStorage.File {
-    /// The synced bytes that were not truncated since, and a random part of the later ones.
+    /// The file's content after a power failure: the synced bytes, and a random prefix of the bytes that were appended
+    /// later. If synced bytes were changed or truncated, the result is either the old or the new content.
     fileprivate func afterPowerLoss(random: inout RandomSource) -> [UInt8] {
         guard bytes.count >= synced.count, Array(bytes.prefix(synced.count)) == synced else {
             return Bool.random(using: &random) ? bytes : synced

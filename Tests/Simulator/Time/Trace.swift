@@ -14,13 +14,14 @@ package struct Trace {
 
     /// A hash of all events. Two runs with the same hash had the same events.
     package private(set) var hash: UInt64 = 0xCBF2_9CE4_8422_2325
-    /// How many events were shown.
+    /// How many events were recorded as text.
     package private(set) var count = 0
     private var lines: [Line] = []
 
     package init() {}
 
-    /// Adds an event of a node; -1 is the whole cluster. An event that is not shown is only added to the hash.
+    /// Adds an event of a node. The node -1 stands for the whole cluster. If `isShown` is false, the event only changes
+    /// the hash and is not kept as text.
     package mutating func add(
         _ what: StaticString, node: Int, _ detail: UInt64 = 0, at time: MonotonicTime, isShown: Bool = true
     ) {
