@@ -126,9 +126,6 @@ static const struct roost_asset assets[] = {
     {"/roost/error.js", (text){
         #embed "../Clients/JavaScript/roost/error.js" suffix(, 0)
     }},
-    {"/roost/follower.js", (text){
-        #embed "../Clients/JavaScript/roost/follower.js" suffix(, 0)
-    }},
     {"/roost/limits.js", (text){
         #embed "../Clients/JavaScript/roost/limits.js" suffix(, 0)
     }},
@@ -140,6 +137,9 @@ static const struct roost_asset assets[] = {
     }},
     {"/roost/presence.js", (text){
         #embed "../Clients/JavaScript/roost/presence.js" suffix(, 0)
+    }},
+    {"/roost/subscriber.js", (text){
+        #embed "../Clients/JavaScript/roost/subscriber.js" suffix(, 0)
     }},
     {"/roost/subscriptions.js", (text){
         #embed "../Clients/JavaScript/roost/subscriptions.js" suffix(, 0)

@@ -33,7 +33,7 @@ public final class RoostClient: Sendable {
     /// The default timeout of a publish. It is shorter than the 5 minutes during which nodes deduplicate message ids.
     public static let publishTimeout = Duration.seconds(240)
     /// How long the client waits beyond a request's timeout, so that the node's timeout error arrives first.
-    private static let answerGrace = Duration.seconds(5)
+    private static let requestGrace = Duration.seconds(5)
     /// The maximum number of notices buffered for a reader. The oldest are dropped.
     private static let noticeLimit = 1_000
 
@@ -113,11 +113,11 @@ public final class RoostClient: Sendable {
     /// - Throws: ``RoostError/Code/invalidMessage`` if an address is invalid.
     public func setNodes(_ nodes: [String]) throws(RoostError) {
         let urls = try Self.urls(nodes)
-        driver.perform { $0.step(.useNodes(urls)) }
+        driver.perform { $0.step(.setNodes(urls)) }
     }
 
     /// Sets a new token. If the last token was refused, the client reconnects.
-    public func setToken(_ token: Token?) { driver.perform { $0.use(token) } }
+    public func setToken(_ token: Token?) { driver.perform { $0.setToken(token) } }
 
     // MARK: Publishing
 
@@ -161,15 +161,15 @@ public final class RoostClient: Sendable {
             ("messageId", .text(messageID)), ("event", event.map(JSONValue.text)), ("key", key.map(JSONValue.text)),
             ("ttl", timeToLive.map(JSONValue.milliseconds)),
         ])
-        return enqueue(attributes, as: messageID, isSilent: acknowledgement == .unacknowledged, timeout: timeout)
+        return enqueue(attributes, as: messageID, isFireAndForget: acknowledgement == .unacknowledged, timeout: timeout)
     }
 
     /// Publishes a message. `attributes` are sent unchanged as the attributes of the protocol's `publish` method.
     package func enqueue(
-        _ attributes: JSONValue, as messageID: String, isSilent: Bool = false, timeout: Duration = publishTimeout
+        _ attributes: JSONValue, as messageID: String, isFireAndForget: Bool = false, timeout: Duration = publishTimeout
     ) -> Publication {
-        let call = driver.request("publish", attributes, .init(isSilent: isSilent, timeout: timeout))
-        return Publication(messageID: messageID, isSilent: isSilent, call: call)
+        let call = driver.request("publish", attributes, .init(isFireAndForget: isFireAndForget, timeout: timeout))
+        return Publication(messageID: messageID, isFireAndForget: isFireAndForget, call: call)
     }
 
     // MARK: Subscribing
@@ -190,7 +190,7 @@ public final class RoostClient: Sendable {
         options.filters = filters
         options.presence = presence
         options.timeout = timeout
-        return try await follow(topic, options)
+        return try await addSubscription(topic, options)
     }
 
     /// Joins a queue group. Each message goes to one member of the group.
@@ -210,11 +210,11 @@ public final class RoostClient: Sendable {
         options.group = group
         options.acknowledges = acknowledges
         options.acknowledgementTimeout = acknowledgementTimeout
-        return try await follow(topic, options)
+        return try await addSubscription(topic, options)
     }
 
-    private func follow(_ topic: String, _ options: SubscriptionOptions) async throws -> Subscription {
-        let id = FollowerID(driver.nextNumber())
+    private func addSubscription(_ topic: String, _ options: SubscriptionOptions) async throws -> Subscription {
+        let id = SubscriberID(driver.nextNumber())
         let subscription = Subscription(of: self, id, topic)
         let reader = subscription.reader
         driver.perform { $0.add(reader, for: id) }
@@ -240,7 +240,7 @@ public final class RoostClient: Sendable {
         _ topic: String, _ message: some Encodable & Sendable, timeout: Duration = .seconds(30),
         onReply: @escaping @Sendable (JSONValue) -> Void = { _ in }
     ) async throws -> JSONValue? {
-        let last = Latest()
+        let last = LastReply()
         try await request(topic, try JSONValue(encoding: message), timeout: timeout) { frame in
             guard let data = frame["data"] else { return }
             last.value.withLock { $0 = data }
@@ -256,7 +256,7 @@ public final class RoostClient: Sendable {
         let attributes = JSONValue.object([
             ("topicName", .text(topic)), ("message", message), ("timeout", .milliseconds(timeout)),
         ])
-        let options = Machine.RequestOptions(isSentOnce: true, timeout: timeout + Self.answerGrace)
+        let options = Machine.RequestOptions(isSentOnce: true, timeout: timeout + Self.requestGrace)
         _ = try await driver.request("request", attributes, options, onReply: onFrame).value
     }
 
@@ -270,7 +270,7 @@ public final class RoostClient: Sendable {
         to topic: String, with answer: @escaping @Sendable (IncomingRequest) async throws -> Answer?
     ) async throws -> Responder {
         let options = SubscriptionOptions(respond: true)
-        let id = FollowerID(driver.nextNumber())
+        let id = SubscriberID(driver.nextNumber())
         let reader = Driver.Reader { request in try await answer(request).map { try JSONValue(encoding: $0) } }
         driver.perform { $0.add(reader, for: id) }
         let responder = Responder(topic: topic, id: id, driver: driver)
@@ -294,20 +294,20 @@ public final class RoostClient: Sendable {
     public func history(
         _ topic: String, since: Start? = nil, until: Date? = nil, before: String? = nil, limit: Int = 100
     ) async throws -> Page {
-        let answer = try await call(
+        let response = try await call(
             "history",
             .object([
                 ("topicName", .text(topic)), ("since", since?.value), ("until", until.map { .text($0.roostText) }),
                 ("before", before.map(JSONValue.text)), ("limit", JSONValue(integerLiteral: Int64(limit))),
             ]))
-        return Page(answer)
+        return Page(response)
     }
 
     /// Returns a topic's members. This client does not become a member.
     public func presence(in topic: String) async throws -> Presence {
-        let answer = try await call("presence", ["topicName": .text(topic)])
-        let members = answer["members"]?.elements.map { Member($0.view) } ?? []
-        return Presence(members: members, count: answer["count"]?.integer ?? members.count)
+        let response = try await call("presence", ["topicName": .text(topic)])
+        let members = response["members"]?.elements.map { Member($0.view) } ?? []
+        return Presence(members: members, count: response["count"]?.integer ?? members.count)
     }
 
     /// Creates a topic.

@@ -21,7 +21,7 @@ public final class Subscription: AsyncSequence, Sendable {
 
     /// The topic or wildcard.
     public let topic: String
-    /// Messages that will not arrive. Each gap is reported after the messages before it have been read.
+    /// Ranges of messages that will not arrive. Each gap is reported after you have read the messages before it.
     public let gaps: AsyncStream<Gap>
     /// The topic's members: first the whole list, then every change. Yields nothing unless you subscribed with
     /// `presence`.
@@ -31,17 +31,19 @@ public final class Subscription: AsyncSequence, Sendable {
 
     let reader: Driver.Reader
     private let client: RoostClient
-    private let id: FollowerID
-    private let mailbox: Mailbox
+    private let id: SubscriberID
+    private let inbox: Inbox
 
-    init(of client: RoostClient, _ id: FollowerID, _ topic: String) {
+    init(of client: RoostClient, _ id: SubscriberID, _ topic: String) {
         let driver = client.driver
-        let (gaps, gapsTold) = AsyncStream.makeStream(of: Gap.self, bufferingPolicy: .bufferingNewest(Self.changeLimit))
-        let (presence, presenceTold) = AsyncStream.makeStream(
+        let (gaps, gapsContinuation) = AsyncStream.makeStream(
+            of: Gap.self, bufferingPolicy: .bufferingNewest(Self.changeLimit))
+        let (presence, presenceContinuation) = AsyncStream.makeStream(
             of: Presence.self, bufferingPolicy: .bufferingNewest(Self.changeLimit))
-        let (typing, typingTold) = AsyncStream.makeStream(of: [Member].self, bufferingPolicy: .bufferingNewest(1))
-        mailbox = Mailbox(gaps: gapsTold) { driver.perform { $0.step(.proceed(id)) } }
-        reader = Driver.Reader(mailbox: mailbox, presence: presenceTold, typing: typingTold)
+        let (typing, typingContinuation) = AsyncStream.makeStream(
+            of: [Member].self, bufferingPolicy: .bufferingNewest(1))
+        inbox = Inbox(gaps: gapsContinuation) { driver.perform { $0.step(.unpause(id)) } }
+        reader = Driver.Reader(inbox: inbox, presence: presenceContinuation, typing: typingContinuation)
         self.gaps = gaps
         self.presence = presence
         self.typing = typing
@@ -56,30 +58,30 @@ public final class Subscription: AsyncSequence, Sendable {
     }
 
     /// The position after the last message that you have read. To resume from there later, pass it as `since`.
-    public var cursor: Cursor { Cursor(mailbox.cursors, of: topic) }
+    public var cursor: Cursor { Cursor(inbox.cursors, of: topic) }
 
     /// True if no messages were lost at the subscription's most recent start or resume.
-    public var isRecovered: Bool { mailbox.isRecovered }
+    public var isRecovered: Bool { inbox.isRecovered }
 
     /// The number of messages that were lost when the subscription started or last resumed.
-    public var missed: Int { mailbox.missed }
+    public var missed: Int { inbox.missed }
 
     /// Ends the subscription. Unread messages are dropped.
     public func unsubscribe() async { await client.driver.step(.unsubscribe(id)) }
 
-    /// Acknowledges a message from a queue group: you have processed it.
+    /// Acknowledges a message from a queue group. Call this method when you have processed the message.
     ///
-    /// - Throws: ``RoostError/Code/disconnected`` if the connection that delivered the message has ended. Then the
-    ///   message may also go to another member.
+    /// - Throws: ``RoostError/Code/disconnected`` if the connection that delivered the message has ended. The message
+    ///   may then be delivered again, possibly to another member.
     public func acknowledge(_ event: Event) async throws {
         guard let id = event.acknowledgementID else { return }
-        try await client.driver.answer("ack", ["ackId": .text(id)], on: event.connection)
+        try await client.driver.sendAckOrReply("ack", ["ackId": .text(id)], on: event.connection)
     }
 
     /// Sets the state that other members see: any JSON value of at most 1 KiB. The client resends the state after
     /// switching nodes.
     public func setPresence(_ state: some Encodable & Sendable) async throws {
-        try await checkOpen()
+        try await throwIfEnded()
         let (topic, state) = (topic, try JSONValue(encoding: state))
         do {
             _ = try await client.driver.call { .setPresence($0, topic: topic, state) }.value
@@ -92,37 +94,37 @@ public final class Subscription: AsyncSequence, Sendable {
     /// user's next message.
     /// - Throws: ``RoostError/Code/closed`` if the subscription has ended.
     public func setTyping(_ isTyping: Bool = true) async throws {
-        try await checkOpen()
+        try await throwIfEnded()
         _ = try await client.call(
             "typing", ["topicName": .text(topic), "typing": JSONValue(booleanLiteral: isTyping)], isSentOnce: true)
     }
 
     /// Throws if the subscription has ended. Presence state and typing indicators need an active subscription.
-    private func checkOpen() async throws(RoostError) {
+    private func throwIfEnded() async throws(RoostError) {
         guard await client.driver.hasReader(for: id) else {
             throw RoostError(.closed, "The subscription to \(topic) has ended.")
         }
     }
 
     /// Returns an iterator over the messages. If there are several iterators, each message goes to only one of them.
-    public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(subscription: self, mailbox: mailbox) }
+    public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(subscription: self, inbox: inbox) }
 
     /// Iterates over a subscription's messages, and keeps the subscription alive.
     public struct AsyncIterator: AsyncIteratorProtocol {
         fileprivate let subscription: Subscription
-        fileprivate let mailbox: Mailbox
+        fileprivate let inbox: Inbox
 
         /// Returns the next message, or `nil` at the end or if the task is cancelled.
         /// - Throws: the error with which the subscription ended.
-        public mutating func next() async throws(RoostError) -> Event? { try await mailbox.next() }
+        public mutating func next() async throws(RoostError) -> Event? { try await inbox.next() }
     }
 }
 
 /// A message that is being published. Its result can be awaited.
 public struct Publication: Sendable {
-    /// The message's id. If you publish the message again with this id, subscribers receive it once.
+    /// The message's id. To avoid a duplicate, use this id when you publish the message again.
     public let messageID: String
-    let isSilent: Bool
+    let isFireAndForget: Bool
     let call: PendingCall
 
     /// The message's partition and offset, available once the node has acknowledged the message.
@@ -133,8 +135,8 @@ public struct Publication: Sendable {
             do {
                 // There is no response, so wait for the socket write instead. Otherwise a fast caller could exhaust
                 // memory.
-                if isSilent { try await call.sent() }
-                return Published(json: isSilent ? [:] : try await call.value ?? [:])
+                if isFireAndForget { try await call.sent() }
+                return Published(json: isFireAndForget ? [:] : try await call.value ?? [:])
             } catch var error as RoostError {
                 error.messageID = messageID
                 throw error
@@ -147,7 +149,7 @@ public struct Publication: Sendable {
 public struct Responder: Sendable {
     /// The topic of the requests.
     public let topic: String
-    let id: FollowerID
+    let id: SubscriberID
     let driver: Driver
 
     /// Stops answering requests.
@@ -185,27 +187,27 @@ public struct IncomingRequest: Sendable {
     }
 
     /// The size limit of an error message in bytes.
-    private static let failureLimit = 4_096
+    private static let maxErrorLength = 4_096
 
     /// Ends the request with an error.
     func fail(_ reason: String) async throws {
         var end = reason.endIndex
-        if reason.utf8.count > Self.failureLimit {
-            end = reason.utf8.index(reason.startIndex, offsetBy: Self.failureLimit)
+        if reason.utf8.count > Self.maxErrorLength {
+            end = reason.utf8.index(reason.startIndex, offsetBy: Self.maxErrorLength)
             while end.samePosition(in: reason.unicodeScalars) == nil { end = reason.utf8.index(before: end) }
         }
         let attributes: JSONValue = ["replyTo": address, "error": .text(String(reason[..<end]))]
-        try await driver.answer("reply", attributes, on: connection)
+        try await driver.sendAckOrReply("reply", attributes, on: connection)
     }
 
     func send(_ part: JSONValue?, isLast: Bool) async throws {
         let done: JSONValue? = isLast ? nil : .some(false)
         let attributes = JSONValue.object([("replyTo", address), ("message", part), ("done", done)])
-        try await driver.answer("reply", attributes, on: connection)
+        try await driver.sendAckOrReply("reply", attributes, on: connection)
     }
 }
 
 /// The last reply to a request.
-final class Latest: Sendable {
+final class LastReply: Sendable {
     let value = Mutex<JSONValue?>(nil)
 }

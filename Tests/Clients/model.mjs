@@ -3,10 +3,10 @@
  * frames take their time, subscribes that are answered in any order. Everything that is left to chance comes from the
  * source that it is given, so that a seed repeats a run.
  *
- * It follows Sources/Broker/Shard: a connection follows a topic once, from one place, however many of its subscriptions
- * match; subscribing with `since` moves that place.
+ * It follows Sources/Broker/Shard: a node sends a topic once per connection, from one position, even if several
+ * subscriptions match it. A subscribe with `since` moves that position.
  */
-import { isEqual, isWildcard, topicMatches } from "../../Sources/Clients/JavaScript/roost/follower.js";
+import { isEqual, isWildcard, topicMatches } from "../../Sources/Clients/JavaScript/roost/subscriber.js";
 
 /** The largest frame that a node takes. */
 const FRAME_LIMIT = 2_000;
@@ -18,20 +18,20 @@ export class Cluster {
     this.generation = 0;
     this.time = 1_000;
     this.nodes = Array.from({ length: size }, (_, index) => new Node(this, index));
-    this.refusals = 0.05; // how many of all subscribes are refused for now
+    this.refusalRate = 0.05; // how many of all subscribes are refused for now
   }
 
   create(name) {
     this.topics.set(name, { generation: (this.generation += 1), partitions: new Map() });
   }
 
-  /** Ends a topic, and makes another of its name: who follows it by name is told, wildcards follow the new one. */
+  /** Deletes and recreates a topic. Subscriptions by name end, and wildcards receive the new topic. */
   destroy(name) {
     this.create(name);
     for (const connection of this.nodes.flatMap((node) => [...node.connections])) {
-      connection.followings.delete(name);
+      connection.streams.delete(name);
       if (!connection.subscriptions.delete(name)) continue;
-      connection.say({ type: "unsubscribed", topic: name, error: "gone", code: "TOPIC_NOT_FOUND" });
+      connection.send({ type: "unsubscribed", topic: name, error: "gone", code: "TOPIC_NOT_FOUND" });
     }
   }
 
@@ -101,7 +101,7 @@ export class Connection {
   toNode = [];
   toClient = [];
   subscriptions = new Map(); // filter → attributes
-  followings = new Map(); // topic → {place: Map, unseen: boolean}
+  streams = new Map(); // topic → {offsets: Map, hasSkipped: boolean}
   tasks = [];
   ended = null;
 
@@ -110,14 +110,14 @@ export class Connection {
     node.connections.add(this);
     node.counter += 1;
     const data = { user: "", sessionId: `${node.name}-${node.counter}`, node: node.name };
-    this.say({ type: "session", status: "open", data });
+    this.send({ type: "session", status: "open", data });
   }
 
-  say(frame) {
+  send(frame) {
     if (!this.ended) this.toClient.push(JSON.stringify(frame));
   }
 
-  /** What was said before still comes, unless the node died. */
+  /** Earlier frames still arrive, unless the node died. */
   end(code, reason) {
     this.ended ??= { code, reason };
     if (code === 1006) this.toClient.length = Math.floor(this.cluster.random() * (this.toClient.length + 1));
@@ -131,9 +131,9 @@ export class Connection {
     if (text.length > FRAME_LIMIT) return this.end(1009, "");
     const { id, method, attributes = {} } = JSON.parse(text);
     const topic = attributes.topicName;
-    const answer = (data) => id !== undefined && this.say({ type: "response", id, method, ok: true, data });
-    const refuse = (code) => this.say({ type: "response", id, method, ok: false, error: code, code });
-    if (method === "ping") return this.say({ type: "pong" });
+    const answer = (data) => id !== undefined && this.send({ type: "response", id, method, ok: true, data });
+    const refuse = (code) => this.send({ type: "response", id, method, ok: false, error: code, code });
+    if (method === "ping") return this.send({ type: "pong" });
     if (method === "auth") return answer({ user: "ann" });
     if (method === "subscribe") return void this.tasks.push({ id, topic, attributes, answer, refuse });
     if (method === "unsubscribe") {
@@ -152,28 +152,29 @@ export class Connection {
 
   publish({ topicName, message, event, messageId }, answer) {
     const known = this.node.ids.get(messageId);
-    const place = known ?? this.node.append(topicName, { data: message, event, messageId });
-    if (messageId) this.node.ids.set(messageId, place);
-    answer(place);
+    const stored = known ?? this.node.append(topicName, { data: message, event, messageId });
+    if (messageId) this.node.ids.set(messageId, stored);
+    answer(stored);
   }
 
   /** Answers one of the subscribes, whichever was looked up first. */
-  activate() {
+  answerSubscribe() {
     const [task] = this.tasks.splice(Math.floor(this.cluster.random() * this.tasks.length), 1);
     if (!task) return;
     const { topic: filter, attributes, answer, refuse } = task;
-    if (this.cluster.random() < this.cluster.refusals) return refuse("RATE_LIMIT_EXCEEDED");
+    if (this.cluster.random() < this.cluster.refusalRate) return refuse("RATE_LIMIT_EXCEEDED");
     if (!isWildcard(filter) && !this.cluster.topics.has(filter)) return refuse("TOPIC_NOT_FOUND");
     this.subscriptions.set(filter, attributes);
     const topics = [...this.cluster.topics.keys()].filter((each) => topicMatches(filter, each));
     const cursors = {};
     for (const topic of topics) {
       const { since } = attributes;
-      const before = this.followings.get(topic);
+      const before = this.streams.get(topic);
       const isByTopic = isWildcard(filter);
-      const place = since === undefined ? (before?.place ?? this.heads(topic)) : this.start(topic, since, isByTopic);
-      this.followings.set(topic, { place, isUnseen: since === undefined && before?.isUnseen });
-      cursors[topic] = Object.fromEntries(place);
+      const offsets =
+        since === undefined ? (before?.offsets ?? this.heads(topic)) : this.start(topic, since, isByTopic);
+      this.streams.set(topic, { offsets, hasSkipped: since === undefined && before?.hasSkipped });
+      cursors[topic] = Object.fromEntries(offsets);
     }
     answer({ topic: filter, cursor: isWildcard(filter) ? cursors : cursors[filter], recovered: true, missed: 0 });
   }
@@ -188,14 +189,14 @@ export class Connection {
     const isHere = ({ partition, offset }) => offset <= (this.node.known.get(partition) ?? 0);
     const newest = this.cluster.messages(topic).filter(isHere);
     newest.sort((a, b) => a.timestamp.localeCompare(b.timestamp));
-    const place = this.heads(topic);
-    for (const { partition, offset } of newest.slice(-since.last).reverse()) place.set(partition, offset - 1);
-    return place;
+    const offsets = this.heads(topic);
+    for (const { partition, offset } of newest.slice(-since.last).reverse()) offsets.set(partition, offset - 1);
+    return offsets;
   }
 
-  /** Follows what its subscriptions match, and nothing else. */
+  /** Stops sending the topics that no subscription matches. */
   refresh() {
-    for (const topic of this.followings.keys()) if (!this.selectors(topic).length) this.followings.delete(topic);
+    for (const topic of this.streams.keys()) if (!this.selectors(topic).length) this.streams.delete(topic);
   }
 
   selectors(topic) {
@@ -205,35 +206,35 @@ export class Connection {
   /** Sends a few of the messages that are next. */
   deliver(count) {
     for (const name of this.cluster.topics.keys()) {
-      if (this.selectors(name).length && !this.followings.has(name)) this.followings.set(name, { place: new Map() });
+      if (this.selectors(name).length && !this.streams.has(name)) this.streams.set(name, { offsets: new Map() });
     }
-    for (const [topic, following] of this.followings) {
+    for (const [topic, stream] of this.streams) {
       const selectors = this.selectors(topic);
       for (const [partition, log] of this.cluster.topics.get(topic)?.partitions ?? []) {
         const known = this.node.known.get(partition) ?? 0;
-        for (let sent = 0; sent < count && (following.place.get(partition) ?? 0) < known; ) {
-          const message = log[following.place.get(partition) ?? 0];
+        for (let sent = 0; sent < count && (stream.offsets.get(partition) ?? 0) < known; ) {
+          const message = log[stream.offsets.get(partition) ?? 0];
           if (selectors.some((filters) => passes(message, filters))) {
-            this.tellUnseen(topic, following);
-            this.say(message);
+            this.sendCursorIfSkipped(topic, stream);
+            this.send(message);
             sent += 1;
           } else {
-            following.isUnseen = true;
+            stream.hasSkipped = true;
           }
-          following.place.set(partition, message.offset);
+          stream.offsets.set(partition, message.offset);
         }
       }
     }
   }
 
-  /** What was passed over is told before the next event, or after a while. */
-  tellUnseen(topic, following) {
-    if (!following.isUnseen) return;
-    following.isUnseen = false;
-    this.say({ type: "cursor", topic, cursor: Object.fromEntries(following.place) });
+  /** Reports skipped messages before the next event, or after a while. */
+  sendCursorIfSkipped(topic, stream) {
+    if (!stream.hasSkipped) return;
+    stream.hasSkipped = false;
+    this.send({ type: "cursor", topic, cursor: Object.fromEntries(stream.offsets) });
   }
 
-  tellAllUnseen() {
-    for (const [topic, following] of this.followings) this.tellUnseen(topic, following);
+  sendSkippedCursors() {
+    for (const [topic, stream] of this.streams) this.sendCursorIfSkipped(topic, stream);
   }
 }

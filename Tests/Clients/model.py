@@ -3,14 +3,14 @@ A model of a cluster as a client of `/live` sees it, like model.mjs: nodes that 
 connections whose frames take their time, subscribes that are answered in any order. All chance comes from the source
 that it is given.
 
-It follows Sources/Broker/Shard: a connection follows a topic once, from one place, however many of its subscriptions
-match. Subscribing with `since` moves that place.
+It follows Sources/Broker/Shard: a node sends a topic once per connection, from one position, even if several
+subscriptions match it. A subscribe with `since` moves that position.
 """
 
 import json
 from datetime import datetime, timedelta, timezone
 
-from roost.follower import is_equal, is_wildcard, topic_matches
+from roost.subscriber import is_equal, is_wildcard, topic_matches
 
 # The largest frame that a node takes, in characters.
 FRAME_LIMIT = 2_000
@@ -33,20 +33,20 @@ class Cluster:
         self.generations = {}  # topic → how often it was created
         self.time = START
         self.nodes = [Node(self, index) for index in range(size)]
-        self.refusals = 0.05  # the share of subscribes that are refused for now
+        self.refusal_rate = 0.05  # the share of subscribes that are refused for now
 
     def create(self, topic):
         self.generations[topic] = self.generations.get(topic, 0) + 1
         self.logs[topic] = {}
 
     def destroy(self, topic):
-        """Replaces a topic by another of its name. Who follows it by name is told; wildcards follow the new one."""
+        """Replaces a topic by another of its name. Subscriptions by name end; wildcards receive the new topic."""
         self.create(topic)
         for connection in [each for node in self.nodes for each in node.connections]:
-            connection.places.pop(topic, None)
-            connection.unseen.discard(topic)
+            connection.cursors.pop(topic, None)
+            connection.skipped.discard(topic)
             if connection.subscriptions.pop(topic, None) is not None:
-                connection.say(type="unsubscribed", topic=topic, error="gone", code="TOPIC_NOT_FOUND")
+                connection.send(type="unsubscribed", topic=topic, error="gone", code="TOPIC_NOT_FOUND")
 
     def messages(self, topic):
         """What was published to a topic, partition by partition."""
@@ -61,7 +61,7 @@ class Node:
         self.is_up = True
         self.connections = []
         self.known = {}  # partition → how many of its messages are here
-        self.places = {}  # message id → where the message is
+        self.positions = {}  # message id → where the message is
         self.counter = 0
 
     def append(self, topic, data, event, message_id=None):
@@ -69,14 +69,14 @@ class Node:
         partition = f"{self.name}.{topic}.{cluster.generations[topic]}"
         log = cluster.logs[topic].setdefault(partition, [])
         cluster.time += timedelta(milliseconds=1)
-        place = {"partition": partition, "offset": len(log) + 1, "timestamp": cluster.time.isoformat()}
-        message = {"type": "event", "topic": topic, "event": event, "source": "s", "data": data, "user": "", **place}
+        position = {"partition": partition, "offset": len(log) + 1, "timestamp": cluster.time.isoformat()}
+        message = {"type": "event", "topic": topic, "event": event, "source": "s", "data": data, "user": "", **position}
         if message_id:
             message["messageId"] = message_id
-            self.places[message_id] = place
+            self.positions[message_id] = position
         log.append(message)
         self.known[partition] = len(log)
-        return place
+        return position
 
     def replicate(self, everything=False):
         """Learns of a few messages that others have, or of all."""
@@ -85,8 +85,8 @@ class Node:
                 here = self.known.get(partition, 0)
                 end = len(log) if everything else min(len(log), here + self.cluster.random.randint(1, 3))
                 for message in log[here:end]:
-                    place = {"partition": partition, "offset": message["offset"]}
-                    self.places.setdefault(message.get("messageId"), place)
+                    position = {"partition": partition, "offset": message["offset"]}
+                    self.positions.setdefault(message.get("messageId"), position)
                 self.known[partition] = end
 
     def heads(self, topic):
@@ -107,21 +107,21 @@ class Connection:
         self.node, self.cluster = node, node.cluster
         self.to_node, self.to_client = [], []
         self.subscriptions = {}  # filter → attributes
-        self.places = {}  # topic → {partition: offset}, what was sent
-        self.unseen = set()  # topics of which messages were passed over, and not told
+        self.cursors = {}  # topic → {partition: offset}, what was sent
+        self.skipped = set()  # topics with skipped messages that are not reported yet
         self.tasks = []
         self.ended = None
         node.connections.append(self)
         node.counter += 1
         session = {"user": "", "sessionId": f"{node.name}-{node.counter}", "node": node.name}
-        self.say(type="session", status="open", data=session)
+        self.send(type="session", status="open", data=session)
 
-    def say(self, **frame):
+    def send(self, **frame):
         if not self.ended:
             self.to_client.append(json.dumps(frame))
 
     def end(self, code, reason):
-        """Ends the connection. What was said before still arrives, unless the node died."""
+        """Ends the connection. Earlier frames still arrive, unless the node died."""
         if self.ended:
             return
         self.ended = code, reason
@@ -141,13 +141,13 @@ class Connection:
         topic = attributes.get("topicName")
 
         def answer(data):
-            self.say(type="response", id=frame["id"], method=method, ok=True, data=data)
+            self.send(type="response", id=frame["id"], method=method, ok=True, data=data)
 
         def refuse(code):
-            self.say(type="response", id=frame["id"], method=method, ok=False, error=code, code=code)
+            self.send(type="response", id=frame["id"], method=method, ok=False, error=code, code=code)
 
         if method == "ping":
-            return self.say(type="pong")
+            return self.send(type="pong")
         if method == "auth":
             return answer({"user": "ann"})
         if method == "subscribe":
@@ -157,48 +157,48 @@ class Connection:
                 task[3]("INVALID_MESSAGE")
                 self.tasks.remove(task)
             self.subscriptions.pop(topic, None)
-            self.places = {each: place for each, place in self.places.items() if self.selectors(each)}
-            self.unseen.intersection_update(self.places)
+            self.cursors = {each: offsets for each, offsets in self.cursors.items() if self.selectors(each)}
+            self.skipped.intersection_update(self.cursors)
             return answer({"topic": topic})
         if method == "get-topic":
             return answer({"heads": self.node.heads(topic)})
         if method == "publish":
             message_id = attributes["messageId"]
-            known = self.node.places.get(message_id)
+            known = self.node.positions.get(message_id)
             return answer(known or self.node.append(topic, attributes["message"], attributes["event"], message_id))
         return refuse("PERMISSION_DENIED")
 
-    def activate(self):
+    def answer_subscribe(self):
         """Answers one of the subscribes, whichever was looked up first."""
         random = self.cluster.random
         topic_filter, attributes, answer, refuse = self.tasks.pop(random.randrange(len(self.tasks)))
-        if random.random() < self.cluster.refusals:
+        if random.random() < self.cluster.refusal_rate:
             return refuse("RATE_LIMIT_EXCEEDED")
         self.subscriptions[topic_filter] = attributes
         since, is_wild = attributes.get("since"), is_wildcard(topic_filter)
         cursors = {}
         for topic in [each for each in self.cluster.logs if topic_matches(topic_filter, each)]:
             if since is not None:
-                self.places[topic] = self.start(topic, since, is_wild)
-                self.unseen.discard(topic)
-            elif topic not in self.places:
-                self.places[topic] = self.node.heads(topic)
-            cursors[topic] = dict(self.places[topic])
+                self.cursors[topic] = self.start(topic, since, is_wild)
+                self.skipped.discard(topic)
+            elif topic not in self.cursors:
+                self.cursors[topic] = self.node.heads(topic)
+            cursors[topic] = dict(self.cursors[topic])
         cursor = cursors if is_wild else cursors[topic_filter]
         return answer({"topic": topic_filter, "cursor": cursor, "recovered": True, "missed": 0})
 
     def start(self, topic, since, is_wild):
-        """The place from which a topic is sent."""
+        """The position from which a topic is sent."""
         if since == "beginning":
             return {}
         if "last" not in since:
             return dict(since.get(topic, {}) if is_wild else since)
         known = self.node.known
         here = [each for each in self.cluster.messages(topic) if each["offset"] <= known.get(each["partition"], 0)]
-        place = self.node.heads(topic)
+        offsets = self.node.heads(topic)
         for message in reversed(sorted(here, key=lambda each: each["timestamp"])[-since["last"] :]):
-            place[message["partition"]] = message["offset"] - 1
-        return place
+            offsets[message["partition"]] = message["offset"] - 1
+        return offsets
 
     def selectors(self, topic):
         """The filters of the subscriptions that match a topic."""
@@ -210,21 +210,21 @@ class Connection:
             selectors = self.selectors(topic)
             if not selectors:
                 continue
-            place = self.places.setdefault(topic, {})
+            offsets = self.cursors.setdefault(topic, {})
             for partition, log in logs.items():
                 known, sent = self.node.known.get(partition, 0), 0
-                while sent < count and place.get(partition, 0) < known:
-                    message = log[place.get(partition, 0)]
+                while sent < count and offsets.get(partition, 0) < known:
+                    message = log[offsets.get(partition, 0)]
                     if any(passes(message, filters) for filters in selectors):
-                        self.tell_unseen(topic)
-                        self.say(**message)
+                        self.send_cursor_if_skipped(topic)
+                        self.send(**message)
                         sent += 1
                     else:
-                        self.unseen.add(topic)
-                    place[partition] = message["offset"]
+                        self.skipped.add(topic)
+                    offsets[partition] = message["offset"]
 
-    def tell_unseen(self, topic):
-        """What was passed over is told before the next event, or after a while."""
-        if topic in self.unseen:
-            self.unseen.remove(topic)
-            self.say(type="cursor", topic=topic, cursor=self.places[topic])
+    def send_cursor_if_skipped(self, topic):
+        """Reports skipped messages before the next event, or after a while."""
+        if topic in self.skipped:
+            self.skipped.remove(topic)
+            self.send(type="cursor", topic=topic, cursor=self.cursors[topic])

@@ -3,22 +3,22 @@
  * language can play it as well.
  *
  * A scenario has `options` of the client and `steps`. A step has one input, and in `expect` all that follows from it,
- * in order: `connect`, `send`, `renew`, `settle`, `tell` and `error`. `at` is the time in milliseconds, from then on.
- * What is expected may leave out members of objects. A text like `$id` stands for what is found there first, and for
- * the same later. Chance gives 0.5. A socket is opened at once when the client wants one.
+ * in order: `connect`, `send`, `renewToken`, `completeCall`, `deliver` and `error`. `at` sets the time in milliseconds.
+ * An expected object may leave out members. A placeholder such as `$id` matches any value at its first use, and stands
+ * for that value afterwards. Random numbers are always 0.5. The input `dialing` follows each `connect` at once.
  *
  * | input | is |
  * |---|---|
  * | `opened`: token | the socket is open; null for no token |
  * | `received`: frame; `closed`: [code, reason] | what the node does |
- * | `subscribe`: name, `topic`, `options`; `unsubscribe`: name | calls; `settle` and `tell` use the name |
+ * | `subscribe`: name, `topic`, `options`; `unsubscribe`: name | calls; `completeCall` and `deliver` use the name |
  * | `request`: name, `method`, `attributes`, `options` | any other call |
  * | `authenticate`: token; `close` | calls |
  *
  *     node Tests/Clients/scenarios.mjs [part of a name]
  */
 import { readFileSync } from "node:fs";
-import { Follower } from "../../Sources/Clients/JavaScript/roost/follower.js";
+import { Subscriber } from "../../Sources/Clients/JavaScript/roost/subscriber.js";
 import { createMachine } from "../../Sources/Clients/JavaScript/roost/machine.js";
 
 const scenarios = JSON.parse(readFileSync(new URL("scenarios.json", import.meta.url), "utf8"));
@@ -52,20 +52,21 @@ class Player {
     if ("unsubscribe" in step) return ["unsubscribe", "unsubscribed", this.calls.get(step.unsubscribe)];
     if ("request" in step) return ["request", step.request, step.method, step.attributes ?? {}, step.options];
     if (!("subscribe" in step)) return [];
-    const follower = new Follower(step.topic, { onEnd: true, ...step.options });
-    this.calls.set(step.subscribe, follower);
-    return ["subscribe", step.subscribe, follower];
+    const subscriber = new Subscriber(step.topic, { onEnd: true, ...step.options });
+    this.calls.set(step.subscribe, subscriber);
+    return ["subscribe", step.subscribe, subscriber];
   }
 
   /** An effect as the file writes it, or nothing where it does not. */
   described([name, ...values]) {
-    const nameOf = (follower) => [...this.calls].find(([, each]) => each === follower)[0];
+    const nameOf = (subscriber) => [...this.calls].find(([, each]) => each === subscriber)[0];
     switch (name) {
       case "connect": return [{ connect: values[0] }];
       case "send": return [{ send: JSON.parse(values[0]) }];
-      case "renew": return [{ renew: true }];
-      case "settle": return values[0] === "unsubscribed" ? [] : [{ settle: values[0], error: values[1]?.code ?? null }];
-      case "tell": return [{ tell: nameOf(values[0]), [values[1]]: values[2].code ?? values[2] }];
+      case "renewToken": return [{ renewToken: true }];
+      case "completeCall":
+        return values[0] === "unsubscribed" ? [] : [{ completeCall: values[0], error: values[1]?.code ?? null }];
+      case "deliver": return [{ deliver: nameOf(values[0]), [values[1]]: values[2].code ?? values[2] }];
       case "emit": return values[0] === "error" ? [{ error: values[1].code }] : [];
       default: return [];
     }

@@ -13,8 +13,8 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "Sources/Clients/Python"))
 
 from roost import effects  # noqa: E402
-from roost.follower import Follower, Options  # noqa: E402
 from roost.machine import Machine  # noqa: E402
+from roost.subscriber import Options, Subscriber  # noqa: E402
 
 SCENARIOS = json.loads(Path(__file__).with_name("scenarios.json").read_text())
 
@@ -31,7 +31,7 @@ class Player:
     def __init__(self, options):
         self.machine = Machine(random=lambda: 0.5, **{"discover": False, **in_python(options)})
         self.now = 0
-        self.followers = {}
+        self.subscribers = {}
         self.bound = {}
 
     def play(self, step):
@@ -57,11 +57,11 @@ class Player:
         if "close" in step:
             return (machine.close,)
         if "unsubscribe" in step:
-            return machine.unsubscribe, "unsubscribed", self.followers[step["unsubscribe"]]
+            return machine.unsubscribe, "unsubscribed", self.subscribers[step["unsubscribe"]]
         if "subscribe" in step:
-            follower = Follower(step["topic"], Options(**in_python(step.get("options", {}))))
-            self.followers[step["subscribe"]] = follower
-            return machine.subscribe, step["subscribe"], follower
+            subscriber = Subscriber(step["topic"], Options(**in_python(step.get("options", {}))))
+            self.subscribers[step["subscribe"]] = subscriber
+            return machine.subscribe, step["subscribe"], subscriber
         if "request" in step:
             options = in_python(step.get("options", {}))
             return (lambda: machine.request(step["request"], step["method"], step.get("attributes", {}), **options),)
@@ -74,13 +74,13 @@ class Player:
         elif isinstance(effect, effects.Send):
             yield {"send": json.loads(effect.text)}
         elif isinstance(effect, effects.RenewToken):
-            yield {"renew": True}
-        elif isinstance(effect, effects.Settle) and effect.call != "unsubscribed":
-            yield {"settle": effect.call, "error": effect.error.code if effect.error else None}
-        elif isinstance(effect, effects.Notify) and effect.value is not None:
-            name = next(name for name, each in self.followers.items() if each is effect.follower)
+            yield {"renewToken": True}
+        elif isinstance(effect, effects.CompleteCall) and effect.call != "unsubscribed":
+            yield {"completeCall": effect.call, "error": effect.error.code if effect.error else None}
+        elif isinstance(effect, effects.Deliver) and effect.value is not None:
+            name = next(name for name, each in self.subscribers.items() if each is effect.subscriber)
             value = effect.value.code if effect.kind == "end" else effect.value
-            yield {"tell": name, f"on{effect.kind.capitalize()}": value}
+            yield {"deliver": name, f"on{effect.kind.capitalize()}": value}
         elif isinstance(effect, effects.Emit) and effect.name == "error":
             yield {"error": effect.value.code}
 

@@ -4,7 +4,7 @@
  *
  *     node Tests/Clients/simulate.mjs [seeds] [first seed]
  */
-import { Follower, topicMatches } from "../../Sources/Clients/JavaScript/roost/follower.js";
+import { Subscriber, topicMatches } from "../../Sources/Clients/JavaScript/roost/subscriber.js";
 import { createMachine } from "../../Sources/Clients/JavaScript/roost/machine.js";
 import { Cluster, Connection, passes } from "./model.mjs";
 
@@ -30,8 +30,8 @@ function source(seed) {
 class Run {
   now = 0;
   connection = null;
-  calls = []; // {kind, settled, …}
-  followers = []; // {follower, got, gaps, …}
+  calls = []; // {kind, outcome, …}
+  subscribers = []; // {subscriber, got, gaps, …}
   ended = []; // those of them that others will continue
   errors = [];
   counter = 0;
@@ -82,24 +82,24 @@ class Run {
     this.connection.toNode.push(text);
   }
 
-  settle(call, error, value) {
-    if (call.settled) throw new Error(`settled twice: ${call.kind}`);
-    call.settled = { error, value };
+  completeCall(call, error, value) {
+    if (call.outcome) throw new Error(`completed twice: ${call.kind}`);
+    call.outcome = { error, value };
     // What is published from now on has to come.
     if (call.kind === "subscribe" && !error) call.from ??= this.counter;
   }
 
-  tell(follower, name, value) {
-    const record = this.followers.find((each) => each.follower === follower);
+  deliver(subscriber, name, value) {
+    const record = this.subscribers.find((each) => each.subscriber === subscriber);
     if (name === "onGap") record.gaps.push(value);
     if (name === "onEnd") record.isEnded = true;
     if (name !== "onEvent") return;
     if (record.isEnded) throw new Error("an event came after unsubscribe");
     const { partition, offset } = value;
-    const { topic, cursor } = follower;
-    const place = /[+#]/.test(topic) ? cursor[value.topic] : cursor;
-    if (place[partition] < offset) throw new Error("the cursor in onEvent does not hold the event");
-    record.got.push(value);
+    const { topic, cursor } = subscriber;
+    const offsets = /[+#]/.test(topic) ? cursor[value.topic] : cursor;
+    if (offsets[partition] < offset) throw new Error("the cursor in onEvent does not hold the event");
+    record.events.push(value);
   }
 
   emit(name, value) {
@@ -112,33 +112,33 @@ class Run {
     const topic = this.one(FILTERS);
     const since = this.one([undefined, undefined, "beginning", { last: 3 }]);
     const filters = this.one([undefined, undefined, { colour: "red" }, { EventType: "odd" }]);
-    const follower = new Follower(topic, { since, filters, onEvent: true, onEnd: true });
+    const subscriber = new Subscriber(topic, { since, filters, onEvent: true, onEnd: true });
     const call = { kind: "subscribe" };
-    this.followers.push({ follower, call, got: [], gaps: [], since, filters });
+    this.subscribers.push({ subscriber, call, events: [], gaps: [], since, filters });
     this.calls.push(call);
-    this.step("subscribe", call, follower);
+    this.step("subscribe", call, subscriber);
   }
 
   /** Subscribes again with the cursor of a subscription that has ended. Together they get what one would have got. */
-  continueFrom({ follower: { topic, cursor }, call: { from }, got, gaps, since, filters }) {
-    const follower = new Follower(topic, { since: cursor, filters, onEvent: true, onEnd: true });
+  continueFrom({ subscriber: { topic, cursor }, call: { from }, events, gaps, since, filters }) {
+    const subscriber = new Subscriber(topic, { since: cursor, filters, onEvent: true, onEnd: true });
     const call = { kind: "subscribe", from };
-    this.followers.push({ follower, call, got: [...got], gaps: [...gaps], since, filters });
+    this.subscribers.push({ subscriber, call, events: [...events], gaps: [...gaps], since, filters });
     this.calls.push(call);
-    this.step("subscribe", call, follower);
+    this.step("subscribe", call, subscriber);
   }
 
   unsubscribe() {
-    const record = this.one(this.followers.filter((each) => !each.isEnded));
+    const record = this.one(this.subscribers.filter((each) => !each.isEnded));
     if (!record) return;
     record.isEnded = true;
     const call = { kind: "unsubscribe" };
     this.calls.push(call);
-    this.step("unsubscribe", call, record.follower);
+    this.step("unsubscribe", call, record.subscriber);
     // As a component that is mounted again, soon or at once.
-    const chance = this.random();
-    if (chance < 0.3) this.subscribe();
-    else if (chance < 0.6 && record.follower.started) this.ended.push(record);
+    const roll = this.random();
+    if (roll < 0.3) this.subscribe();
+    else if (roll < 0.6 && record.subscriber.hasCursor) this.ended.push(record);
     if (this.ended.length && this.random() < 0.5) this.continueFrom(this.ended.shift());
   }
 
@@ -185,7 +185,7 @@ class Run {
     }
     const moves = [];
     if (connection.toNode.length) moves.push(() => connection.receive());
-    if (connection.tasks.length && !connection.ended) moves.push(() => connection.activate());
+    if (connection.tasks.length && !connection.ended) moves.push(() => connection.answerSubscribe());
     if (connection.toClient.length) moves.push(() => this.step("received", connection.toClient.shift()));
     else if (connection.ended) moves.push(() => this.step("closed", connection.ended.code, connection.ended.reason));
     if (!connection.ended) moves.push(() => connection.deliver(1 + this.below(3)));
@@ -193,7 +193,7 @@ class Run {
     return true;
   }
 
-  trouble() {
+  injectFault() {
     const node = this.one(this.cluster.nodes);
     const kind = this.below(6);
     if (kind === 0 && this.cluster.nodes.filter((each) => each.isUp).length > 1) node.kill();
@@ -206,17 +206,17 @@ class Run {
 
   run() {
     for (let i = 0; i < STEPS; i += 1) {
-      const chance = this.random();
-      if (chance < 0.05) this.subscribe();
-      else if (chance < 0.08) this.unsubscribe();
-      else if (chance < 0.16) this.publish();
-      else if (chance < 0.24) this.publishElsewhere();
-      else if (chance < 0.28) this.trouble();
-      else if (chance < 0.4) this.pass(this.below(400));
+      const roll = this.random();
+      if (roll < 0.05) this.subscribe();
+      else if (roll < 0.08) this.unsubscribe();
+      else if (roll < 0.16) this.publish();
+      else if (roll < 0.24) this.publishElsewhere();
+      else if (roll < 0.28) this.injectFault();
+      else if (roll < 0.4) this.pass(this.below(400));
       else this.move();
     }
     this.heal();
-    this.check();
+    this.verify();
   }
 
   pass(milliseconds) {
@@ -226,7 +226,7 @@ class Run {
 
   heal() {
     const { nodes } = this.cluster;
-    this.cluster.refusals = 0;
+    this.cluster.refusalRate = 0;
     for (let round = 0; round < REST_LIMIT; round += 1) {
       for (const node of nodes) {
         node.isUp = true;
@@ -234,7 +234,7 @@ class Run {
       }
       if (!this.move()) this.pass(Math.max(10, this.machine.deadline - this.now));
       if (round % 4 === 0) this.pass(10);
-      if (round % 50 === 0) this.connection?.tellAllUnseen();
+      if (round % 50 === 0) this.connection?.sendSkippedCursors();
       if (round % 200 === 0 && this.isAtRest()) return;
     }
     throw new Error("the client did not come to rest");
@@ -248,40 +248,40 @@ class Run {
     return !connection.toNode.length && !connection.toClient.length && !connection.tasks.length;
   }
 
-  check() {
-    for (const { settled, kind, isHuge, number } of this.calls) {
-      if (!settled) throw new Error(`${kind} ${number ?? ""} has not settled`);
-      const isWrong = kind === "publish" && Boolean(settled.error) !== isHuge;
-      if (isWrong) throw new Error(`publish ${number}: ${settled.error}`);
+  verify() {
+    for (const { outcome, kind, isHuge, number } of this.calls) {
+      if (!outcome) throw new Error(`${kind} ${number ?? ""} has not completed`);
+      const isWrong = kind === "publish" && Boolean(outcome.error) !== isHuge;
+      if (isWrong) throw new Error(`publish ${number}: ${outcome.error}`);
     }
-    for (const record of this.followers) if (!record.isEnded) this.checkFollower(record);
-    this.checkOrder();
+    for (const record of this.subscribers) if (!record.isEnded) this.verifySubscriber(record);
+    this.verifyOrder();
   }
 
-  checkFollower({ follower, call, got, gaps, since, filters }) {
-    const name = `${follower.topic} since ${JSON.stringify(since)} filters ${JSON.stringify(filters)}`;
-    if (["RATE_LIMIT_EXCEEDED", "TOPIC_NOT_FOUND"].includes(call.settled.error?.code)) return;
-    if (call.settled.error) throw new Error(`${name}: ${call.settled.error}`);
+  verifySubscriber({ subscriber, call, events, gaps, since, filters }) {
+    const name = `${subscriber.topic} since ${JSON.stringify(since)} filters ${JSON.stringify(filters)}`;
+    if (["RATE_LIMIT_EXCEEDED", "TOPIC_NOT_FOUND"].includes(call.outcome.error?.code)) return;
+    if (call.outcome.error) throw new Error(`${name}: ${call.outcome.error}`);
     if (gaps.length) throw new Error(`${name}: a gap: ${JSON.stringify(gaps[0])}`);
-    const numbers = got.map((event) => event.data.number);
+    const numbers = events.map((event) => event.data.number);
     if (new Set(numbers).size !== numbers.length) throw new Error(`${name}: repeated: ${numbers}`);
     const matches = (event) => passes(event, filters);
-    if (!got.every(matches)) throw new Error(`${name}: an event that its filters exclude`);
-    const topics = TOPICS.filter((topic) => topicMatches(follower.topic, topic));
+    if (!events.every(matches)) throw new Error(`${name}: an event that its filters exclude`);
+    const topics = TOPICS.filter((topic) => topicMatches(subscriber.topic, topic));
     const wanted = topics.flatMap((topic) => this.cluster.messages(topic)).filter(matches);
     const first = since === "beginning" ? 0 : call.from;
     const missing = wanted.find(({ data }) => data.number > first && !numbers.includes(data.number));
     if (missing) throw new Error(`${name}: lost ${missing.data.number}`);
-    const offsets = new Map();
-    for (const { partition, offset, topic } of got) {
+    const lastOffsets = new Map();
+    for (const { partition, offset, topic } of events) {
       const key = `${topic} ${partition}`;
-      if (offset <= (offsets.get(key) ?? 0)) throw new Error(`${name}: out of order`);
-      offsets.set(key, offset);
+      if (offset <= (lastOffsets.get(key) ?? 0)) throw new Error(`${name}: out of order`);
+      lastOffsets.set(key, offset);
     }
   }
 
   /** What this client published to one topic by way of one node stands there in the order of the calls. */
-  checkOrder() {
+  verifyOrder() {
     const own = new Set(this.calls.filter((each) => each.kind === "publish").map((each) => each.number));
     for (const topic of TOPICS) {
       for (const log of this.cluster.topics.get(topic).partitions.values()) {
@@ -292,10 +292,11 @@ class Run {
   }
 }
 
-const brief = (values) => values.map((each) => (each instanceof Follower ? `<${each.topic}>` : short(each))).join(" ");
-const textOf = (value) => (typeof value === "string" ? value : JSON.stringify(value, withoutFollowers));
+const brief = (values) =>
+  values.map((each) => (each instanceof Subscriber ? `<${each.topic}>` : short(each))).join(" ");
+const textOf = (value) => (typeof value === "string" ? value : JSON.stringify(value, withoutSubscribers));
 const short = (value) => String(textOf(value)).slice(0, 260);
-const withoutFollowers = (key, value) => (value instanceof Follower ? `<${value.topic}>` : value);
+const withoutSubscribers = (key, value) => (value instanceof Subscriber ? `<${value.topic}>` : value);
 
 const [seeds = 2_000, first = 1] = process.argv.slice(2).map(Number);
 for (let seed = first; seed < first + seeds; seed += 1) {

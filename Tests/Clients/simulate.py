@@ -7,6 +7,7 @@ a seed for each run. Then everything heals, and what the callers were promised i
 
 import os
 import random
+import re
 import sys
 import traceback
 from pathlib import Path
@@ -14,8 +15,8 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "Sources/Clients/Python"))
 
 from model import Cluster, Connection, passes  # noqa: E402
-from roost.follower import Follower, Options, is_wildcard, topic_matches  # noqa: E402
 from roost.machine import Machine  # noqa: E402
+from roost.subscriber import Options, Subscriber, is_wildcard, topic_matches  # noqa: E402
 
 STEPS = 400
 # How many of its last inputs and effects a failed run prints.
@@ -38,13 +39,13 @@ class Call:
 class Reader:
     """A subscription and what its owner has got."""
 
-    def __init__(self, follower, call, since):
-        self.follower, self.call, self.since = follower, call, since
+    def __init__(self, subscriber, call, since):
+        self.subscriber, self.call, self.since = subscriber, call, since
         self.events, self.gaps = [], []
         self.is_ended = False
 
     def __repr__(self):
-        return f"{self.follower.topic} since {self.since} filters {self.follower.options.filters}"
+        return f"{self.subscriber.topic} since {self.since} filters {self.subscriber.options.filters}"
 
 
 class Run:
@@ -70,7 +71,7 @@ class Run:
             effect = self.machine.effects.pop(0)
             if TRACE:
                 self.trace.append(f"{self.now:.3f}   → {str(effect)[:260]}")
-            perform = getattr(self, type(effect).__name__.lower(), None)
+            perform = getattr(self, re.sub(r"\B([A-Z])", r"_\1", type(effect).__name__).lower(), None)
             if perform:
                 perform(*effect)
 
@@ -92,21 +93,21 @@ class Run:
     def send(self, text):
         self.connection.to_node.append(text)
 
-    def settle(self, call, error, value):
-        assert not call.outcome, f"{call.kind} settled twice"
+    def complete_call(self, call, error, value):
+        assert not call.outcome, f"{call.kind} completed twice"
         call.outcome = error, value
         if call.start is None:
             call.start = self.counter  # what is published from now on has to come
 
-    def notify(self, follower, kind, value):
-        reader = next(each for each in self.readers if each.follower is follower)
+    def deliver(self, subscriber, kind, value):
+        reader = next(each for each in self.readers if each.subscriber is subscriber)
         if kind == "gap":
             reader.gaps.append(value)
         elif kind == "end":
             reader.is_ended = True
         elif kind == "event":
             assert not reader.is_ended, "an event came after unsubscribe"
-            assert not follower.is_paused, "an event came to a reader that is behind"
+            assert not subscriber.is_paused, "an event came to a reader that is behind"
             reader.events.append(value)
 
     # Calls
@@ -116,15 +117,15 @@ class Run:
         filters = self.random.choice([None, None, {"colour": "red"}, {"EventType": "odd"}])
         presence = self.random.random() < 0.1
         options = Options(since=since, filters=filters, presence=presence)
-        self.add(Reader(Follower(self.random.choice(FILTERS), options), Call("subscribe"), since))
+        self.add(Reader(Subscriber(self.random.choice(FILTERS), options), Call("subscribe"), since))
 
     def continue_from(self, ended):
-        """Subscribes again with the cursor of a subscription that has ended. Together they get what one would have got."""
-        follower = ended.follower
-        places = {topic: dict(offsets) for topic, offsets in follower.places.items()}
-        cursor = places if is_wildcard(follower.topic) else places.get(follower.topic, {})
-        options = Options(since=cursor, filters=follower.options.filters)
-        reader = Reader(Follower(follower.topic, options), Call("subscribe"), ended.since)
+        """Resubscribes from the cursor of an ended subscription. Together, the two must receive each message once."""
+        subscriber = ended.subscriber
+        cursors = {topic: dict(offsets) for topic, offsets in subscriber.cursors.items()}
+        cursor = cursors if is_wildcard(subscriber.topic) else cursors.get(subscriber.topic, {})
+        options = Options(since=cursor, filters=subscriber.options.filters)
+        reader = Reader(Subscriber(subscriber.topic, options), Call("subscribe"), ended.since)
         reader.call.start = ended.call.start
         reader.events, reader.gaps = list(ended.events), list(ended.gaps)
         self.add(reader)
@@ -132,7 +133,7 @@ class Run:
     def add(self, reader):
         self.readers.append(reader)
         self.calls.append(reader.call)
-        self.step(self.machine.subscribe, reader.call, reader.follower)
+        self.step(self.machine.subscribe, reader.call, reader.subscriber)
 
     def unsubscribe(self):
         readers = [each for each in self.readers if not each.is_ended]
@@ -141,22 +142,22 @@ class Run:
         reader, call = self.random.choice(readers), Call("unsubscribe")
         reader.is_ended = True
         self.calls.append(call)
-        self.step(self.machine.unsubscribe, call, reader.follower)
+        self.step(self.machine.unsubscribe, call, reader.subscriber)
         # As a component that is mounted again, soon or at once.
-        chance = self.random.random()
-        if chance < 0.3:
+        roll = self.random.random()
+        if roll < 0.3:
             self.subscribe()
-        elif chance < 0.6 and reader.follower.is_started:
+        elif roll < 0.6 and reader.subscriber.has_cursor:
             self.ended.append(reader)
         if self.ended and self.random.random() < 0.5:
             self.continue_from(self.ended.pop(0))
 
-    def pause_or_proceed(self):
+    def toggle_pause(self):
         """A reader falls behind, or has caught up."""
-        readers = [each.follower for each in self.readers if not each.is_ended and each.follower.is_started]
+        readers = [each.subscriber for each in self.readers if not each.is_ended and each.subscriber.has_cursor]
         if readers:
-            follower = self.random.choice(readers)
-            self.step(self.machine.proceed if follower.is_paused else self.machine.pause, follower)
+            subscriber = self.random.choice(readers)
+            self.step(self.machine.unpause if subscriber.is_paused else self.machine.pause, subscriber)
 
     def message(self):
         self.counter += 1
@@ -202,7 +203,7 @@ class Run:
         if connection.to_node:
             moves.append(connection.receive)
         if connection.tasks and not connection.ended:
-            moves.append(connection.activate)
+            moves.append(connection.answer_subscribe)
         if connection.to_client:
             moves.append(lambda: self.step(self.machine.received, connection.to_client.pop(0)))
         elif connection.ended:
@@ -212,7 +213,7 @@ class Run:
         self.random.choice(moves)()
         return True
 
-    def trouble(self):
+    def inject_fault(self):
         nodes, kind = self.cluster.nodes, self.random.randrange(6)
         if kind == 0 and sum(node.is_up for node in nodes) > 1:
             self.random.choice(nodes).kill()
@@ -234,18 +235,18 @@ class Run:
             self.step()
 
     def run(self):
-        actions = [self.subscribe, self.unsubscribe, self.pause_or_proceed, self.publish, self.publish_elsewhere]
-        actions += [self.trouble, lambda: self.pass_time(self.random.random() * 0.4), self.move]
+        actions = [self.subscribe, self.unsubscribe, self.toggle_pause, self.publish, self.publish_elsewhere]
+        actions += [self.inject_fault, lambda: self.pass_time(self.random.random() * 0.4), self.move]
         for action in self.random.choices(actions, [5, 3, 3, 8, 8, 4, 12, 57], k=STEPS):
             action()
         self.heal()
-        self.check()
+        self.verify()
 
     def heal(self):
-        self.cluster.refusals = 0
+        self.cluster.refusal_rate = 0
         for reader in self.readers:
-            if reader.follower.is_paused and not reader.is_ended:
-                self.step(self.machine.proceed, reader.follower)
+            if reader.subscriber.is_paused and not reader.is_ended:
+                self.step(self.machine.unpause, reader.subscriber)
         for attempt in range(REST_LIMIT):
             for node in self.cluster.nodes:
                 node.is_up = True
@@ -256,7 +257,7 @@ class Run:
                 self.pass_time(0.01)
             if attempt % 50 == 0 and self.connection:
                 for topic in TOPICS:
-                    self.connection.tell_unseen(topic)
+                    self.connection.send_cursor_if_skipped(topic)
             if attempt % 200 == 0 and self.is_at_rest():
                 return
         raise AssertionError("the client did not come to rest")
@@ -265,23 +266,23 @@ class Run:
         connection, machine = self.connection, self.machine
         if not connection or connection.ended or not machine.is_connected:
             return False
-        if machine.outbox or machine.unsettled:
+        if machine.outbox or machine.pending_subscribes:
             return False
         connection.deliver(10_000)
         return not (connection.to_node or connection.to_client or connection.tasks)
 
-    def check(self):
+    def verify(self):
         for call in self.calls:
-            assert call.outcome, f"{call.kind} {call.number} has not settled"
+            assert call.outcome, f"{call.kind} {call.number} has not completed"
             error = call.outcome[0]
             assert call.kind != "publish" or bool(error) == call.is_huge, f"publish {call.number}: {error}"
         for reader in self.readers:
             if not reader.is_ended:
-                self.check_reader(reader)
-        self.check_order()
+                self.verify_reader(reader)
+        self.verify_order()
 
-    def check_reader(self, reader):
-        error, options = reader.call.outcome[0], reader.follower.options
+    def verify_reader(self, reader):
+        error, options = reader.call.outcome[0], reader.subscriber.options
         if error and error.code in ("RATE_LIMIT_EXCEEDED", "TOPIC_NOT_FOUND"):
             return
         assert not error, f"{reader}: {error}"
@@ -290,17 +291,17 @@ class Run:
         assert len(set(numbers)) == len(numbers), f"{reader}: repeated: {numbers}"
         assert all(passes(event, options.filters) for event in reader.events), f"{reader}: not what its filters want"
         start = 0 if reader.since == "beginning" else reader.call.start
-        for topic in [each for each in TOPICS if topic_matches(reader.follower.topic, each)]:
+        for topic in [each for each in TOPICS if topic_matches(reader.subscriber.topic, each)]:
             for message in self.cluster.messages(topic):
                 number = message["data"]["number"]
-                is_wanted = number > start and passes(message, options.filters)
-                assert not is_wanted or number in numbers, f"{reader}: lost {number}"
+                should_deliver = number > start and passes(message, options.filters)
+                assert not should_deliver or number in numbers, f"{reader}: lost {number}"
         offsets = {}
         for event in reader.events:
             assert event["offset"] > offsets.get(event["partition"], 0), f"{reader}: out of order"
             offsets[event["partition"]] = event["offset"]
 
-    def check_order(self):
+    def verify_order(self):
         """What this client published to one topic by way of one node is there in the order of the calls."""
         own = {call.number for call in self.calls if call.kind == "publish"}
         for logs in self.cluster.logs.values():

@@ -41,21 +41,25 @@ def test_simulated_clients_neither_lose_nor_repeat_messages_and_complete_every_c
 # Bugs that the tests plant in the clients, each with the file, the text to replace, and the replacement.
 FLAWS = {
     "JavaScript": {
-        "uses the position of another subscription": ("subscriptions.js", "sources.some(isChanging)", "false"),
+        "uses the position of another subscription": ("subscriptions.js", "matching.some(isSubscribing)", "false"),
         "gives an old subscription's messages to a new one": ("subscriptions.js", "(each) => each.live)", "Boolean)"),
-        "ignores related subscriptions": ("subscriptions.js", "followers = related(feed)", "followers = [feed]"),
-        "does not drop duplicates": ("follower.js", "messageId === undefined", "true"),
+        "ignores other subscriptions": ("subscriptions.js", "overlapping(subscription).flat", "[subscription].flat"),
+        "does not drop duplicates": ("subscriber.js", "messageId === undefined", "true"),
         "resends after new messages": ("outbox.js", "queued.unshift(", "queued.push("),
-        "blames all requests in flight for an invalid one": ("limits.js", "SUSPECT = 2", "SUSPECT = 99"),
+        "does not isolate an invalid request": ("limits.js", "AFTER_ATTEMPTS = 2", "AFTER_ATTEMPTS = 99"),
     },
     "Python": {
-        "uses the position of another subscription": ("subscriptions.py", "self._moved[topic] = None", "pass"),
+        "uses the position of another subscription": ("subscriptions.py", "self._repositioned[topic] = None", "pass"),
         "gives an old subscription's messages to a new one": ("subscriptions.py", "if each.live and", "if"),
-        "ignores related subscriptions": ("subscriptions.py", "(topic_filter)\n", "(topic_filter)[:1]\n"),
+        "ignores other subscriptions": ("subscriptions.py", "(topic_filter)\n", "(topic_filter)[:1]\n"),
         "forgets the position of a slow reader": ("subscriptions.py", "if each in self._paused or not", "if not"),
-        "does not drop duplicates": ("follower.py", "if message_id is None", "if True"),
-        "resends after new messages": ("outbox.py", "*sent, *self.queued.values()", "*self.queued.values(), *sent"),
-        "blames all requests in flight for an invalid one": ("outbox.py", "SUSPECT = 2", "SUSPECT = 99"),
+        "does not drop duplicates": ("subscriber.py", "if message_id is None", "if True"),
+        "resends after new messages": (
+            "outbox.py",
+            "*interrupted, *self.queued.values()",
+            "*self.queued.values(), *interrupted",
+        ),
+        "does not isolate an invalid request": ("outbox.py", "AFTER_ATTEMPTS = 2", "AFTER_ATTEMPTS = 99"),
     },
 }
 PLANTED = [

@@ -11,7 +11,7 @@ from cluster import LIMIT, ROOT, eventually
 from javascript import FIXTURES, MODULES, Program, needs_chromium, needs_node, needs_react
 
 # The size in bytes that the client's README states: bundled and minified by esbuild with its default settings.
-SIZE_LIMIT = 20_749
+SIZE_LIMIT = 21_308
 
 needs_esbuild = pytest.mark.skipif(shutil.which("esbuild") is None, reason="esbuild is missing (Debian: esbuild)")
 needs_typescript = pytest.mark.skipif(

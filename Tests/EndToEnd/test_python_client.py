@@ -247,7 +247,7 @@ def test_a_slow_reader_gets_everything_with_a_bounded_buffer(node, topic, monkey
                     if number % 100 == 0:
                         await asyncio.sleep(0.05)
                         waiting = max(waiting, len(list(slow._inbox)))
-                        paused += slow._follower.is_paused
+                        paused += slow._subscriber.is_paused
                     assert (await slow.__anext__()).data == number
 
             quickly, _ = await asyncio.gather(read(fast, count), read_slowly())

@@ -49,7 +49,7 @@ final class ClusterModel {
     private(set) var logs: [String: [Log]] = [:]
     private(set) var nodes: [NodeModel] = []
     /// The share of subscribes that are refused temporarily.
-    var refusals = 0.05
+    var refusalRate = 0.05
     /// How many times each topic was created.
     private var generations: [String: Int] = [:]
     private var time = 0
@@ -70,7 +70,7 @@ final class ClusterModel {
     /// new topic.
     func destroy(_ topic: String) {
         create(topic)
-        for connection in nodes.flatMap(\.connections) { connection.topicEnded(topic) }
+        for connection in nodes.flatMap(\.connections) { connection.topicDeleted(topic) }
     }
 
     func messages(in topic: String) -> [Message] { logs[topic]!.flatMap(\.messages) }
@@ -108,7 +108,7 @@ final class NodeModel {
     /// How many messages of each partition this node has.
     private(set) var known: [String: Int] = [:]
     /// The positions of messages, by the publisher's id.
-    fileprivate var places: [String: ClusterModel.Message] = [:]
+    fileprivate var messagesByID: [String: ClusterModel.Message] = [:]
     private var connectionCount = 0
 
     init(of cluster: ClusterModel, _ index: Int) {
@@ -127,7 +127,7 @@ final class NodeModel {
     @discardableResult
     func append(_ draft: ClusterModel.Draft) -> ClusterModel.Message {
         let message = cluster.append(draft, at: self)
-        if let id = draft.messageID { places[id] = message }
+        if let id = draft.messageID { messagesByID[id] = message }
         known[message.partition] = message.offset
         return message
     }
@@ -139,7 +139,7 @@ final class NodeModel {
             let count = log.messages.count
             let end = everything ? count : min(count, here + Int.random(in: 1...3, using: &cluster.random))
             for message in log.messages[here..<end] {
-                if let id = message.messageID, places[id] == nil { places[id] = message }
+                if let id = message.messageID, messagesByID[id] == nil { messagesByID[id] = message }
             }
             known[log.partition] = end
         }
@@ -177,21 +177,21 @@ final class ConnectionModel {
     /// The filters of the subscriptions, by topic or wildcard.
     private var subscriptions: [String: [String: String]] = [:]
     /// The last offset that was sent, by topic and partition.
-    private var places: [String: [String: Int]] = [:]
+    private var cursors: [String: [String: Int]] = [:]
     /// Topics with messages that were skipped and not reported yet.
-    private var unseen: Set<String> = []
+    private var skipped: Set<String> = []
     private var tasks: [Task] = []
 
     fileprivate init(at node: NodeModel, of cluster: ClusterModel, session: String) {
         self.node = node
         self.cluster = cluster
-        say(["type": "session", "data": ["user": "", "sessionId": .text(session), "node": .text(node.name)]])
+        send(["type": "session", "data": ["user": "", "sessionId": .text(session), "node": .text(node.name)]])
     }
 
     var hasTasks: Bool { !tasks.isEmpty }
     var isQuiet: Bool { toNode.isEmpty && toClient.isEmpty && tasks.isEmpty }
 
-    private func say(_ frame: JSONValue) { if ended == nil { toClient.append(frame) } }
+    private func send(_ frame: JSONValue) { if ended == nil { toClient.append(frame) } }
 
     /// Closes the connection. Earlier frames still arrive, unless the node has failed.
     func end(_ code: Int, _ reason: String) {
@@ -201,19 +201,19 @@ final class ConnectionModel {
         node.connections.removeAll { $0 === self }
     }
 
-    fileprivate func topicEnded(_ topic: String) {
-        places[topic] = nil
-        unseen.remove(topic)
+    fileprivate func topicDeleted(_ topic: String) {
+        cursors[topic] = nil
+        skipped.remove(topic)
         guard subscriptions.removeValue(forKey: topic) != nil else { return }
-        say(["type": "unsubscribed", "topic": .text(topic), "error": "gone", "code": "TOPIC_NOT_FOUND"])
+        send(["type": "unsubscribed", "topic": .text(topic), "error": "gone", "code": "TOPIC_NOT_FOUND"])
     }
 
     private func answer(_ request: JSONValue, _ data: JSONValue) {
-        say(["type": "response", "id": request["id"] ?? nil, "ok": true, "data": data])
+        send(["type": "response", "id": request["id"] ?? nil, "ok": true, "data": data])
     }
 
     private func refuse(_ request: JSONValue, _ code: String) {
-        say(["type": "response", "id": request["id"] ?? nil, "ok": false, "error": .text(code), "code": .text(code)])
+        send(["type": "response", "id": request["id"] ?? nil, "ok": false, "error": .text(code), "code": .text(code)])
     }
 
     /// Processes one frame on the node.
@@ -225,15 +225,15 @@ final class ConnectionModel {
         let attributes = request["attributes"] ?? [:]
         let topic = attributes["topicName"]?.string ?? ""
         switch request["method"]?.string {
-        case "ping": say(["type": "pong"])
+        case "ping": send(["type": "pong"])
         case "auth": answer(request, ["user": "ann"])
         case "subscribe": tasks.append(Task(filter: topic, attributes: attributes, request: request))
         case "unsubscribe":
             for task in tasks where task.filter == topic { refuse(task.request, "INVALID_MESSAGE") }
             tasks.removeAll { $0.filter == topic }
             subscriptions[topic] = nil
-            places = places.filter { !selectors(of: $0.key).isEmpty }
-            unseen.formIntersection(places.keys)
+            cursors = cursors.filter { !selectors(of: $0.key).isEmpty }
+            skipped.formIntersection(cursors.keys)
             answer(request, ["topic": .text(topic)])
         case "get-topic": answer(request, ["heads": Self.json(node.heads(of: topic))])
         case "publish":
@@ -241,33 +241,33 @@ final class ConnectionModel {
             let draft = ClusterModel.Draft(
                 topic: topic, number: message?["number"]?.integer ?? 0, colour: message?["colour"]?.string ?? "",
                 event: attributes["event"]?.string ?? "", messageID: id)
-            let place = id.flatMap { node.places[$0] } ?? node.append(draft)
-            answer(request, ["partition": .text(place.partition), "offset": JSONValue(place.offset)])
+            let stored = id.flatMap { node.messagesByID[$0] } ?? node.append(draft)
+            answer(request, ["partition": .text(stored.partition), "offset": JSONValue(stored.offset)])
         default: refuse(request, "PERMISSION_DENIED")
         }
     }
 
     /// Answers a random subscribe.
-    func activate() {
+    func answerSubscribe() {
         let task = tasks.remove(at: Int.random(in: 0..<tasks.count, using: &cluster.random))
-        guard Double.random(in: 0..<1, using: &cluster.random) >= cluster.refusals else {
+        guard Double.random(in: 0..<1, using: &cluster.random) >= cluster.refusalRate else {
             return refuse(task.request, "RATE_LIMIT_EXCEEDED")
         }
         var filters: [String: String] = [:]
         for (key, value) in task.attributes["filters"]?.view.members() ?? [] { filters[key] = value.string }
         subscriptions[task.filter] = filters
         let isWildcard = task.filter.contains { $0 == "+" || $0 == "#" }
-        var cursors: [(String, JSONValue?)] = []
+        var startCursors: [(String, JSONValue?)] = []
         for topic in cluster.topics where topicMatches(task.filter, topic) {
             if let since = task.attributes["since"] {
-                places[topic] = start(of: topic, since: since, isWildcard: isWildcard)
-                unseen.remove(topic)
-            } else if places[topic] == nil {
-                places[topic] = node.heads(of: topic)
+                cursors[topic] = start(of: topic, since: since, isWildcard: isWildcard)
+                skipped.remove(topic)
+            } else if cursors[topic] == nil {
+                cursors[topic] = node.heads(of: topic)
             }
-            cursors.append((topic, Self.json(places[topic]!)))
+            startCursors.append((topic, Self.json(cursors[topic]!)))
         }
-        let cursor = isWildcard ? JSONValue.object(cursors) : cursors[0].1!
+        let cursor = isWildcard ? JSONValue.object(startCursors) : startCursors[0].1!
         answer(task.request, ["topic": .text(task.filter), "cursor": cursor, "recovered": true, "missed": 0])
     }
 
@@ -276,16 +276,16 @@ final class ConnectionModel {
         if since.string == "beginning" { return [:] }
         if let count = since["last"]?.integer {
             let here = cluster.messages(in: topic).filter { $0.offset <= node.known[$0.partition] ?? 0 }
-            var place = node.heads(of: topic)
+            var offsets = node.heads(of: topic)
             for message in here.sorted(by: { $0.time < $1.time }).suffix(count).reversed() {
-                place[message.partition] = message.offset - 1
+                offsets[message.partition] = message.offset - 1
             }
-            return place
+            return offsets
         }
-        var place: [String: Int] = [:]
+        var offsets: [String: Int] = [:]
         let cursor = isWildcard ? since[topic] : since
-        for (partition, offset) in cursor?.view.members() ?? [] { place[partition] = offset.integer.map(Int.init) }
-        return place
+        for (partition, offset) in cursor?.view.members() ?? [] { offsets[partition] = offset.integer.map(Int.init) }
+        return offsets
     }
 
     /// Returns the filters of all subscriptions that match a topic.
@@ -301,29 +301,29 @@ final class ConnectionModel {
             for log in cluster.logs[topic]! {
                 let known = node.known[log.partition] ?? 0
                 var sent = 0
-                while sent < count, let next = Optional(places[topic]?[log.partition] ?? 0), next < known {
+                while sent < count, let next = Optional(cursors[topic]?[log.partition] ?? 0), next < known {
                     let message = log.messages[next]
                     if selectors.contains(where: message.passes) {
-                        tellUnseen(topic)
-                        say(message.frame)
+                        sendCursorIfSkipped(topic)
+                        send(message.frame)
                         sent += 1
                     } else {
-                        unseen.insert(topic)
+                        skipped.insert(topic)
                     }
-                    places[topic, default: [:]][log.partition] = message.offset
+                    cursors[topic, default: [:]][log.partition] = message.offset
                 }
             }
         }
     }
 
     /// Reports skipped messages before the next event, or after a while.
-    func tellUnseen(_ topic: String) {
-        guard unseen.remove(topic) != nil else { return }
-        say(["type": "cursor", "topic": .text(topic), "cursor": Self.json(places[topic] ?? [:])])
+    func sendCursorIfSkipped(_ topic: String) {
+        guard skipped.remove(topic) != nil else { return }
+        send(["type": "cursor", "topic": .text(topic), "cursor": Self.json(cursors[topic] ?? [:])])
     }
 
-    private static func json(_ place: [String: Int]) -> JSONValue {
-        .object(place.sorted { $0.key < $1.key }.map { ($0.key, JSONValue($0.value)) })
+    private static func json(_ offsets: [String: Int]) -> JSONValue {
+        .object(offsets.sorted { $0.key < $1.key }.map { ($0.key, JSONValue($0.value)) })
     }
 }
 

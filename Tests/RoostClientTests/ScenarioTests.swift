@@ -75,15 +75,18 @@ private struct Player {
         let options = step["options"] ?? [:]
         let timeout = options["timeout"]?.integer.map { Duration.milliseconds($0) }
         if let name = step["unsubscribe"]?.string {
-            return names.first { $0.value == name }.map { .unsubscribe(FollowerID($0.key)) }
+            return names.first { $0.value == name }.map { .unsubscribe(SubscriberID($0.key)) }
         }
         if let name = step["subscribe"]?.string {
-            var wishes = SubscriptionOptions()
-            wishes.since = options["since"]
-            wishes.timeout = timeout
-            for (key, value) in options["filters"]?.view.members() ?? [] { wishes.filters[key] = JSONValue(value) }
+            var subscriptionOptions = SubscriptionOptions()
+            subscriptionOptions.since = options["since"]
+            subscriptionOptions.timeout = timeout
+            for (key, value) in options["filters"]?.view.members() ?? [] {
+                subscriptionOptions.filters[key] = JSONValue(value)
+            }
             let number = add(name)
-            return .subscribe(CallID(number), FollowerID(number), topic: step["topic"]?.string ?? "", wishes)
+            return .subscribe(
+                CallID(number), SubscriberID(number), topic: step["topic"]?.string ?? "", subscriptionOptions)
         }
         guard let name = step["request"]?.string else { return nil }
         return .request(
@@ -101,15 +104,15 @@ private struct Player {
         switch effect {
         case .connect(let url): return ["connect": text("\(url)")]
         case .send(let frame): return ["send": (try? JSONValue(bytes: frame)) ?? nil]
-        case .renewToken: return ["renew": true]
-        case .settle(let call, .success): return ["settle": text(names[call.number]), "error": nil]
-        case .settle(let call, .failure(let error)):
-            return ["settle": text(names[call.number]), "error": text(error.code.rawValue)]
-        case .tell(let follower, let delivery):
+        case .renewToken: return ["renewToken": true]
+        case .completeCall(let call, .success): return ["completeCall": text(names[call.number]), "error": nil]
+        case .completeCall(let call, .failure(let error)):
+            return ["completeCall": text(names[call.number]), "error": text(error.code.rawValue)]
+        case .deliver(let subscriber, let delivery):
             guard let (key, value) = describe(delivery) else { return nil }
-            return ["tell": text(names[follower.number]), key: value]
-        case .notify(.error(let error)): return ["error": text(error.code.rawValue)]
-        case .disconnect, .reply, .respond, .notify: return nil
+            return ["deliver": text(names[subscriber.number]), key: value]
+        case .emit(.error(let error)): return ["error": text(error.code.rawValue)]
+        case .disconnect, .reply, .respond, .emit: return nil
         }
     }
 
@@ -126,7 +129,7 @@ private struct Player {
                 ]
             )
         case .ended(let error?): return ("onEnd", text(error.code.rawValue))
-        case .ended(nil), .presence, .typing, .moved, .resumed: return nil
+        case .ended(nil), .presence, .typing, .cursorUpdated, .resumed: return nil
         }
     }
 

@@ -9,8 +9,8 @@ import Testing
 /// same for the Python client.
 @Suite("A client's state machine with failing nodes")
 struct SimulationTests {
-    /// `CLIENT_SEED=7` plays one seed again, and shows its end. With `SWIFT_DETERMINISTIC_HASHING=1` it always goes the same
-    /// way.
+    /// `CLIENT_SEED=7` replays one seed, and shows its last steps. Set `SWIFT_DETERMINISTIC_HASHING=1` to get the
+    /// same run every time.
     static let chosen = setting("CLIENT_SEED")
     /// `CLIENT_SEEDS=10000` plays so many seeds.
     static let count = setting("CLIENT_SEEDS") ?? 50
@@ -36,7 +36,7 @@ struct SimulationTests {
 /// One simulation.
 private struct ClientRun {
     /// A broken promise.
-    struct Breach: Error, CustomStringConvertible {
+    struct Violation: Error, CustomStringConvertible {
         let description: String
         init(_ description: String) { self.description = description }
     }
@@ -49,7 +49,7 @@ private struct ClientRun {
         var events: [Event] = []
         var gaps: [Gap] = []
         /// What has been read, by topic and partition.
-        var places: [String: Offsets] = [:]
+        var cursors: [String: Offsets] = [:]
         var isPaused = false
         var isEnded = false
     }
@@ -106,16 +106,16 @@ private struct ClientRun {
             switch Int.random(in: 0..<100, using: &random) {
             case ..<5: try subscribe()
             case ..<8: try unsubscribe()
-            case ..<11: try pauseOrProceed()
+            case ..<11: try togglePause()
             case ..<19: try publish()
             case ..<27: publishElsewhere()
-            case ..<31: trouble()
+            case ..<31: injectFault()
             case ..<43: try passTime(.milliseconds(Int.random(in: 0..<400, using: &random)))
             default: _ = try move()
             }
         }
         try heal()
-        try check()
+        try verify()
     }
 
     // MARK: The machine
@@ -139,15 +139,15 @@ private struct ClientRun {
             connection?.end(1000, "")
             (connection, hasFailed) = (nil, false)
         case .send(let text):
-            guard let connection else { throw Breach("something is sent without a connection") }
+            guard let connection else { throw Violation("something is sent without a connection") }
             connection.toNode.append(text)
-        case .settle(let id, let outcome):
-            guard calls[id.number]!.outcome == nil else { throw Breach("call \(id.number) returned twice") }
+        case .completeCall(let id, let outcome):
+            guard calls[id.number]!.outcome == nil else { throw Violation("call \(id.number) returned twice") }
             calls[id.number]!.outcome = outcome
             // What is published from now on has to come.
             if calls[id.number]!.start == nil { calls[id.number]!.start = messageCount }
-        case .tell(let id, let delivery): try deliver(delivery, to: id.number)
-        case .renewToken, .reply, .respond, .notify: break
+        case .deliver(let id, let delivery): try deliver(delivery, to: id.number)
+        case .renewToken, .reply, .respond, .emit: break
         }
         return []
     }
@@ -155,12 +155,12 @@ private struct ClientRun {
     private mutating func deliver(_ delivery: Delivery, to reader: Int) throws {
         switch delivery {
         case .event(let event):
-            guard !readers[reader]!.isEnded else { throw Breach("an event came after unsubscribe") }
-            guard !readers[reader]!.isPaused else { throw Breach("an event came to a reader that is behind") }
+            guard !readers[reader]!.isEnded else { throw Violation("an event came after unsubscribe") }
+            guard !readers[reader]!.isPaused else { throw Violation("an event came to a reader that is behind") }
             readers[reader]!.events.append(event)
-            readers[reader]!.places[event.topic, default: [:]][event.partition] = event.offset
+            readers[reader]!.cursors[event.topic, default: [:]][event.partition] = event.offset
         case .gap(let gap): readers[reader]!.gaps.append(gap)
-        case .moved(let movement): readers[reader]!.places.apply(movement)
+        case .cursorUpdated(let update): readers[reader]!.cursors.apply(update)
         case .ended: readers[reader]!.isEnded = true
         case .presence, .typing, .resumed: break
         }
@@ -179,7 +179,7 @@ private struct ClientRun {
         options.presence = Int.random(in: 0..<10, using: &random) == 0
         readers[callCount] = Reader(topic: topic, isFromBeginning: since?.string != nil, filters: filters)
         calls[callCount] = Call()
-        try step(.subscribe(CallID(callCount), FollowerID(callCount), topic: topic, options))
+        try step(.subscribe(CallID(callCount), SubscriberID(callCount), topic: topic, options))
     }
 
     /// Subscribes again with the cursor of a subscription that has ended. Together they get what one would have got.
@@ -189,21 +189,21 @@ private struct ClientRun {
         reader.isEnded = false
         reader.isPaused = false
         let isWildcard = reader.topic.contains { $0 == "+" || $0 == "#" }
-        let places = reader.places.mapValues { place in
-            JSONValue.object(place.map { ($0.key, JSONValue(Int($0.value))) })
+        let cursors = reader.cursors.mapValues { offsets in
+            JSONValue.object(offsets.map { ($0.key, JSONValue(Int($0.value))) })
         }
         var options = SubscriptionOptions()
-        options.since = isWildcard ? .object(places.map { ($0.key, $0.value) }) : places[reader.topic] ?? [:]
+        options.since = isWildcard ? .object(cursors.map { ($0.key, $0.value) }) : cursors[reader.topic] ?? [:]
         options.filters = reader.filters.mapValues(JSONValue.text)
         readers[callCount] = reader
         calls[callCount] = Call(start: calls[ended]!.start)
-        try step(.subscribe(CallID(callCount), FollowerID(callCount), topic: reader.topic, options))
+        try step(.subscribe(CallID(callCount), SubscriberID(callCount), topic: reader.topic, options))
     }
 
     private mutating func unsubscribe() throws {
         guard let reader = openReaders.randomElement(using: &random) else { return }
         readers[reader]!.isEnded = true
-        try step(.unsubscribe(FollowerID(reader)))
+        try step(.unsubscribe(SubscriberID(reader)))
         // As a view that is shown again, soon or at once.
         switch Int.random(in: 0..<10, using: &random) {
         case ..<3: try subscribe()
@@ -214,11 +214,11 @@ private struct ClientRun {
     }
 
     /// Pauses a reader, or continues a paused one.
-    private mutating func pauseOrProceed() throws {
+    private mutating func togglePause() throws {
         let started = openReaders.filter { if case .success? = calls[$0]!.outcome { true } else { false } }
         guard let reader = started.randomElement(using: &random) else { return }
         readers[reader]!.isPaused.toggle()
-        try step(readers[reader]!.isPaused ? .pause(FollowerID(reader)) : .proceed(FollowerID(reader)))
+        try step(readers[reader]!.isPaused ? .pause(SubscriberID(reader)) : .unpause(SubscriberID(reader)))
     }
 
     private var openReaders: [Int] { readers.filter { !$0.value.isEnded }.keys.sorted() }
@@ -258,7 +258,7 @@ private struct ClientRun {
 
     // MARK: The world
 
-    private enum Move { case receive, activate, read, close, deliver }
+    private enum Move { case receive, answerSubscribe, read, close, deliver }
 
     /// Makes one random step between the client and the nodes. Returns whether one was possible.
     private mutating func move() throws -> Bool {
@@ -275,7 +275,7 @@ private struct ClientRun {
         }
         var moves: [Move] = connection.ended == nil ? [.deliver] : []
         if !connection.toNode.isEmpty { moves.append(.receive) }
-        if connection.hasTasks, connection.ended == nil { moves.append(.activate) }
+        if connection.hasTasks, connection.ended == nil { moves.append(.answerSubscribe) }
         if !connection.toClient.isEmpty {
             moves.append(.read)
         } else if connection.ended != nil {
@@ -283,7 +283,7 @@ private struct ClientRun {
         }
         switch moves.randomElement(using: &random)! {
         case .receive: try connection.receive()
-        case .activate: connection.activate()
+        case .answerSubscribe: connection.answerSubscribe()
         case .read: try step(.received(Array(connection.toClient.removeFirst().view.bytes)))
         case .close: try step(.closed(code: connection.ended!.code, reason: connection.ended!.reason))
         case .deliver: connection.deliver(Int.random(in: 1...3, using: &random))
@@ -291,7 +291,7 @@ private struct ClientRun {
         return true
     }
 
-    private mutating func trouble() {
+    private mutating func injectFault() {
         let node = cluster.nodes.randomElement(using: &random)!
         switch Int.random(in: 0..<6, using: &random) {
         case 0 where cluster.nodes.count(where: \.isUp) > 1: node.kill()
@@ -311,10 +311,10 @@ private struct ClientRun {
     // MARK: The end
 
     private mutating func heal() throws {
-        cluster.refusals = 0
+        cluster.refusalRate = 0
         for reader in openReaders where readers[reader]!.isPaused {
             readers[reader]!.isPaused = false
-            try step(.proceed(FollowerID(reader)))
+            try step(.unpause(SubscriberID(reader)))
         }
         var quietChecks = 0
         for attempt in 0..<Self.restLimit {
@@ -324,13 +324,13 @@ private struct ClientRun {
             }
             if try !move() { try passTime(max(.milliseconds(10), (machine.deadline ?? now) - now)) }
             if attempt.isMultiple(of: 4) { try passTime(.milliseconds(10)) }
-            if attempt.isMultiple(of: 50) { for topic in Self.topics { connection?.tellUnseen(topic) } }
+            if attempt.isMultiple(of: 50) { for topic in Self.topics { connection?.sendCursorIfSkipped(topic) } }
             guard attempt.isMultiple(of: 200) else { continue }
             // The simulation cannot see what the client retries twice a second.
             quietChecks = isAtRest ? quietChecks + 1 : 0
             if quietChecks == 4 { return }
         }
-        throw Breach("the client did not come to rest")
+        throw Violation("the client did not come to rest")
     }
 
     private var isAtRest: Bool {
@@ -339,50 +339,50 @@ private struct ClientRun {
         return connection.isQuiet && calls.values.allSatisfy { $0.outcome != nil }
     }
 
-    private func check() throws {
+    private func verify() throws {
         for (id, call) in calls.sorted(by: { $0.key < $1.key }) {
-            guard let outcome = call.outcome else { throw Breach("call \(id) has not returned") }
+            guard let outcome = call.outcome else { throw Violation("call \(id) has not returned") }
             guard let number = call.publication else { continue }
             let hasFailed = if case .failure = outcome { true } else { false }
-            guard hasFailed == call.isHuge else { throw Breach("publish \(number): \(outcome)") }
+            guard hasFailed == call.isHuge else { throw Violation("publish \(number): \(outcome)") }
         }
-        for reader in openReaders { try check(readers[reader]!, calls[reader]!) }
-        try checkOrder()
+        for reader in openReaders { try verify(readers[reader]!, calls[reader]!) }
+        try verifyOrder()
     }
 
-    private func check(_ reader: Reader, _ call: Call) throws {
+    private func verify(_ reader: Reader, _ call: Call) throws {
         let name = "\(reader.topic) from the beginning: \(reader.isFromBeginning), filters \(reader.filters)"
         if case .failure(let error) = call.outcome {
             if error.code == "RATE_LIMIT_EXCEEDED" || error.code == .topicNotFound { return }
-            throw Breach("\(name): \(error)")
+            throw Violation("\(name): \(error)")
         }
-        guard reader.gaps.isEmpty else { throw Breach("\(name): a gap: \(reader.gaps[0])") }
+        guard reader.gaps.isEmpty else { throw Violation("\(name): a gap: \(reader.gaps[0])") }
         let numbers = reader.events.map { $0.data["number"]?.integer ?? 0 }
         let seen = Set(numbers)
-        guard seen.count == numbers.count else { throw Breach("\(name): repeated: \(numbers)") }
+        guard seen.count == numbers.count else { throw Violation("\(name): repeated: \(numbers)") }
         let start = reader.isFromBeginning ? 0 : call.start ?? 0
         for topic in Self.topics where topicMatches(reader.topic, topic) {
             for message in cluster.messages(in: topic) where message.number > start && message.passes(reader.filters) {
-                guard seen.contains(message.number) else { throw Breach("\(name): lost \(message.number)") }
+                guard seen.contains(message.number) else { throw Violation("\(name): lost \(message.number)") }
             }
         }
         var offsets: [String: UInt64] = [:]
         for event in reader.events {
-            let isWanted = reader.filters.allSatisfy {
+            let shouldDeliver = reader.filters.allSatisfy {
                 $0.value == ($0.key == "EventType" ? event.name : event.data[$0.key]?.string)
             }
-            guard isWanted else { throw Breach("\(name): not what its filters want: \(event.json)") }
-            guard event.offset > offsets[event.partition] ?? 0 else { throw Breach("\(name): out of order") }
+            guard shouldDeliver else { throw Violation("\(name): not what its filters want: \(event.json)") }
+            guard event.offset > offsets[event.partition] ?? 0 else { throw Violation("\(name): out of order") }
             offsets[event.partition] = event.offset
         }
     }
 
     /// Checks that messages that were published to a topic through the same node are in the order of the calls.
-    private func checkOrder() throws {
+    private func verifyOrder() throws {
         let own = Set(calls.values.compactMap(\.publication))
         for log in Self.topics.flatMap({ cluster.logs[$0]! }) {
             let numbers = log.messages.map(\.number).filter(own.contains)
-            guard numbers == numbers.sorted() else { throw Breach("published out of order: \(numbers)") }
+            guard numbers == numbers.sorted() else { throw Violation("published out of order: \(numbers)") }
         }
     }
 }

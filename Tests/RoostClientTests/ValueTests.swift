@@ -45,65 +45,65 @@ struct CursorTests {
     }
 }
 
-@Suite("A subscription's mailbox")
-struct MailboxTests {
+@Suite("A subscription's inbox")
+struct InboxTests {
     private func event(_ offset: Int) throws -> Event {
         let text = #"{"topic":"t","event":"e","partition":"p.1","offset":\#(offset),"data":\#(offset)}"#
         return try #require(Event(JSONValue(parsing: text).view))
     }
 
-    private func mailbox(_ proceed: @escaping @Sendable () -> Void = {}) -> Mailbox {
-        Mailbox(gaps: AsyncStream.makeStream(of: Gap.self).continuation, proceed: proceed)
+    private func inbox(_ unpause: @escaping @Sendable () -> Void = {}) -> Inbox {
+        Inbox(gaps: AsyncStream.makeStream(of: Gap.self).continuation, unpause: unpause)
     }
 
     @Test("reports the position of the reader, not of waiting messages")
     func cursor() async throws {
-        let mailbox = mailbox()
-        _ = mailbox.put(.advanced(["t": ["p.1": 4]]))
-        _ = mailbox.put(try event(5))
-        _ = mailbox.put(.advanced(["t": ["p.1": 9]]))
-        _ = mailbox.put(try event(10))
-        #expect(mailbox.cursors == ["t": ["p.1": 4]])
-        #expect(try await mailbox.next()?.offset == 5)
-        #expect(mailbox.cursors == ["t": ["p.1": 5]])
-        #expect(try await mailbox.next()?.offset == 10)
-        #expect(mailbox.cursors == ["t": ["p.1": 10]])
+        let inbox = inbox()
+        _ = inbox.put(.advanced(["t": ["p.1": 4]]))
+        _ = inbox.put(try event(5))
+        _ = inbox.put(.advanced(["t": ["p.1": 9]]))
+        _ = inbox.put(try event(10))
+        #expect(inbox.cursors == ["t": ["p.1": 4]])
+        #expect(try await inbox.next()?.offset == 5)
+        #expect(inbox.cursors == ["t": ["p.1": 5]])
+        #expect(try await inbox.next()?.offset == 10)
+        #expect(inbox.cursors == ["t": ["p.1": 10]])
     }
 
     @Test("pauses the node when it is full, and continues when half is read")
     func pause() async throws {
-        let (proceeded, told) = AsyncStream.makeStream(of: Void.self)
-        let mailbox = mailbox { told.finish() }
-        for offset in 1..<Mailbox.messageLimit { #expect(try !mailbox.put(event(offset))) }
-        #expect(try mailbox.put(event(Mailbox.messageLimit)))
-        for _ in 0...Mailbox.messageLimit / 2 { _ = try await mailbox.next() }
-        for await _ in proceeded {}
+        let (unpaused, continuation) = AsyncStream.makeStream(of: Void.self)
+        let inbox = inbox { continuation.finish() }
+        for offset in 1..<Inbox.messageLimit { #expect(try !inbox.put(event(offset))) }
+        #expect(try inbox.put(event(Inbox.messageLimit)))
+        for _ in 0...Inbox.messageLimit / 2 { _ = try await inbox.next() }
+        for await _ in unpaused {}
     }
 
     @Test("pauses the node when it is full of position changes, and continues when they are applied")
     func movements() async throws {
-        try await confirmation { proceeded in
-            let mailbox = mailbox { proceeded() }
-            _ = mailbox.put(try event(1))
-            let limit = UInt64(Mailbox.messageLimit)
-            let pauses = (2...limit).filter { mailbox.put(.advanced(["t": ["p.1": $0]])) }
+        try await confirmation { unpaused in
+            let inbox = inbox { unpaused() }
+            _ = inbox.put(try event(1))
+            let limit = UInt64(Inbox.messageLimit)
+            let pauses = (2...limit).filter { inbox.put(.advanced(["t": ["p.1": $0]])) }
             #expect(pauses == [limit])
-            _ = try await mailbox.next()
-            let reading = Task { try await mailbox.next() }
+            _ = try await inbox.next()
+            let reading = Task { try await inbox.next() }
             reading.cancel()
             _ = try await reading.value
-            #expect(mailbox.cursors == ["t": ["p.1": limit]])
+            #expect(inbox.cursors == ["t": ["p.1": limit]])
         }
     }
 
     @Test("delivers waiting messages before an error, and drops them if the caller ends it")
     func end() async throws {
-        let failed = mailbox()
+        let failed = inbox()
         _ = failed.put(try event(1))
         failed.end(RoostError(.topicNotFound, ""))
         #expect(try await failed.next()?.offset == 1)
         await #expect(throws: RoostError(.topicNotFound, "")) { try await failed.next() }
-        let ended = mailbox()
+        let ended = inbox()
         _ = ended.put(try event(1))
         ended.end(nil)
         #expect(try await ended.next() == nil)
@@ -111,8 +111,8 @@ struct MailboxTests {
 
     @Test("releases a reader whose task is cancelled")
     func cancellation() async throws {
-        let mailbox = mailbox()
-        let reading = Task { try await mailbox.next() }
+        let inbox = inbox()
+        let reading = Task { try await inbox.next() }
         reading.cancel()
         #expect(try await reading.value == nil)
     }
@@ -138,9 +138,9 @@ struct AddressTests {
             ("localhost:6336", #"write "ws://localhost:6336""#), ("example.com", #"write "ws://example.com""#),
             ("ftp://a", #"begins with "ftp://""#), ("ws://", "not an address"), ("", "is missing"),
         ])
-    func mistakes(address: String, words: String) {
+    func mistakes(address: String, message: String) {
         let error = #expect(throws: RoostError.self) { try NodeURL(address) }
-        #expect(error?.code == .invalidMessage && error?.message.contains(words) == true)
+        #expect(error?.code == .invalidMessage && error?.message.contains(message) == true)
     }
 }
 

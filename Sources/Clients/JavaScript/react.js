@@ -48,7 +48,7 @@ export function usePresence(roost, topic, state) {
 function useSubscription(roost, topic, empty, listeners, key, current = { current: null }) {
   const [shown, setShown] = useState({ value: empty });
   useEffect(() => {
-    if (!roost || !topic) return undefined; // not known yet
+    if (!roost || !topic) return undefined; // wait until both are set
     let isMounted = true;
     const update = (change) => {
       if (isMounted) setShown(({ value }) => ({ roost, topic, key, value: { ...value, ...change(value) } }));

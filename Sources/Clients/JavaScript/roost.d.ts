@@ -242,7 +242,9 @@ export class Roost {
   /** Answers a topic's requests with the result or error of `onRequest`. Call `reply` to send partial replies. */
   respond(
     topic: string,
-    onRequest: (message: any, request: { topic: string; user?: string; reply(part: unknown): Promise<void> }) => unknown,
+    onRequest: (
+      message: any, request: { topic: string; user?: string; reply(part: unknown): Promise<void> },
+    ) => unknown,
   ): Promise<Subscription>;
   /**
    * Reads stored messages, by default the newest. Use `since` to page forward, or `before` (an event or its id) to page

@@ -8,19 +8,19 @@
  * The state machine is in roost/machine.js. This file connects it to WebSockets, timers and promises. The types
  * and their descriptions are in roost.d.ts.
  */
-import { RoostError, endedBefore, invalid, subscriptionEnded } from "./roost/error.js";
-import { Follower, topicMatches } from "./roost/follower.js";
-import { PUBLISH_LIMIT_MS, ANSWER_GRACE_MS, FAILURE_LIMIT } from "./roost/limits.js";
+import { RoostError, disconnectedBefore, invalid, subscriptionEnded } from "./roost/error.js";
+import { Subscriber, topicMatches } from "./roost/subscriber.js";
+import { PUBLISH_TIMEOUT_MS, REQUEST_GRACE_MS, MAX_ERROR_LENGTH } from "./roost/limits.js";
 import { createMachine } from "./roost/machine.js";
 
 export { RoostError, topicMatches };
 
 /** Options for calls that must not be resent after a disconnect. */
 const ONCE = { once: true };
-/** The WebSocket package for Node before version 22. Importing it through a constant hides it from bundlers. */
-const NODE_SOCKETS = "ws";
+/** The WebSocket package for Node before version 22. The name is in a constant, so that bundlers ignore the import. */
+const WS_PACKAGE = "ws";
 
-export class Subscription extends Follower {
+export class Subscription extends Subscriber {
   #roost;
 
   constructor(roost, topic, options) {
@@ -33,14 +33,14 @@ export class Subscription extends Follower {
   }
 
   async setPresence(state) {
-    await this.#followed().setPresence(this.topic, state);
+    await this.#clientUnlessEnded().setPresence(this.topic, state);
   }
 
   async typing(typing = true) {
-    await this.#followed().call("typing", { topicName: this.topic, typing }, ONCE);
+    await this.#clientUnlessEnded().call("typing", { topicName: this.topic, typing }, ONCE);
   }
 
-  #followed() {
+  #clientUnlessEnded() {
     if (this.isEnded) throw subscriptionEnded();
     return this.#roost;
   }
@@ -49,9 +49,10 @@ export class Subscription extends Follower {
 export class Roost {
   #driver;
 
-  constructor(given = {}, more) {
-    const options = given.length === undefined ? given : { ...more, nodes: given }; // strings and arrays are nodes
-    check(options, "nodes, token, WebSocket, discover, timeout, outboxLimit, random");
+  constructor(nodesOrOptions = {}, moreOptions) {
+    // A string or an array has a length, and contains node addresses.
+    const options = nodesOrOptions.length === undefined ? nodesOrOptions : { ...moreOptions, nodes: nodesOrOptions };
+    validateNames(options, "nodes, token, WebSocket, discover, timeout, outboxLimit, random");
     this.#driver = createDriver({ nodes: globalThis.location?.origin, ...options });
   }
 
@@ -68,8 +69,8 @@ export class Roost {
   }
 
   on(name, listener) {
-    check({ [name]: listener }, "state, connected, disconnected, gap, expiring, error");
-    const entry = [name, checkHandler(listener)];
+    validateNames({ [name]: listener }, "state, connected, disconnected, gap, expiring, error");
+    const entry = [name, validateHandler(listener)];
     this.#driver.listeners.add(entry);
     return () => this.#driver.listeners.delete(entry);
   }
@@ -82,38 +83,38 @@ export class Roost {
     this.#driver.setToken(token);
   }
 
-  async subscribe(topics, given = {}, more) {
-    const options = isFunction(given) ? { ...more, onEvent: given } : given;
-    check(
+  async subscribe(topics, handlerOrOptions = {}, moreOptions) {
+    const options = isFunction(handlerOrOptions) ? { ...moreOptions, onEvent: handlerOrOptions } : handlerOrOptions;
+    validateNames(
       options,
       "since, filters, onEvent, onGap, onPresence, onTyping, onEnd, timeout, onRequest, group, ack, ackTimeout",
     );
-    if (!Array.isArray(topics)) return this.#driver.ask("subscribe", new Subscription(this, topics, options));
+    if (!Array.isArray(topics)) return this.#driver.call("subscribe", new Subscription(this, topics, options));
     return Promise.all(topics.map((topic) => {
-      const own = new Map(Object.entries(options.since ?? {})).get(topic); // `since` may have a cursor per topic
-      return this.subscribe(topic, Object(own) === own ? { ...options, since: own } : options);
+      const cursor = new Map(Object.entries(options.since ?? {})).get(topic); // `since` may have a cursor per topic
+      return this.subscribe(topic, Object(cursor) === cursor ? { ...options, since: cursor } : options);
     }));
   }
 
   unsubscribe(subscription) {
-    return this.#driver.ask("unsubscribe", subscription);
+    return this.#driver.call("unsubscribe", subscription);
   }
 
   async consume(topic, group, onEvent, options) {
-    return this.subscribe(topic, checkHandler(onEvent), { group, ack: true, ...options });
+    return this.subscribe(topic, validateHandler(onEvent), { group, ack: true, ...options });
   }
 
   async respond(topic, onRequest) {
-    return this.subscribe(topic, { onRequest: checkHandler(onRequest) });
+    return this.subscribe(topic, { onRequest: validateHandler(onRequest) });
   }
 
   async request(topicName, message, options = {}) {
-    check(options, "timeout, onReply");
+    validateNames(options, "timeout, onReply");
     const { timeout = 30_000, onReply } = options;
     let last;
     await this.call("request", { topicName, message, timeout }, {
       once: true,
-      timeout: timeout + ANSWER_GRACE_MS,
+      timeout: timeout + REQUEST_GRACE_MS,
       onReply(data) {
         last = data;
         onReply?.(data);
@@ -123,23 +124,23 @@ export class Roost {
   }
 
   async publish(topicName, message, options = {}) {
-    check(options, "ack, messageId, event, key, ttl, timeout, readers, encoding, headers, except");
+    validateNames(options, "ack, messageId, event, key, ttl, timeout, readers, encoding, headers, except");
     const isBinary = ArrayBuffer.isView(message) || message instanceof ArrayBuffer || message instanceof Blob;
     if (isBinary) throw invalid('Use encoding: "base64" for bytes.');
-    const { timeout = PUBLISH_LIMIT_MS, ...given } = options;
-    const attributes = { topicName, message, ack: "accepted", messageId: randomId(), ...given };
+    const { timeout = PUBLISH_TIMEOUT_MS, ...otherOptions } = options;
+    const attributes = { topicName, message, ack: "accepted", messageId: randomId(), ...otherOptions };
     try {
-      return await this.call("publish", attributes, { silent: attributes.ack === "none", timeout });
+      return await this.call("publish", attributes, { isFireAndForget: attributes.ack === "none", timeout });
     } catch ({ code, message }) {
       throw new RoostError(code, message, attributes.messageId);
     }
   }
 
-  async createTopic(topicName, given = {}) {
-    check(given, "existOk, kind, durability, retention, permission, owner");
-    const { existOk, ...options } = given;
+  async createTopic(topicName, options = {}) {
+    validateNames(options, "existOk, kind, durability, retention, permission, owner");
+    const { existOk, ...settings } = options;
     try {
-      return await this.call("create-topic", { topicName, ...options }, { once: !existOk });
+      return await this.call("create-topic", { topicName, ...settings }, { once: !existOk });
     } catch (error) {
       if (!existOk || error.code !== "TOPIC_EXISTS") throw error;
       return { topicName, created: false };
@@ -151,7 +152,7 @@ export class Roost {
   }
 
   async listTopics(options) {
-    check(options, "filter, limit, after");
+    validateNames(options, "filter, limit, after");
     return this.call("list-topic", options);
   }
 
@@ -160,7 +161,7 @@ export class Roost {
   }
 
   async history(topicName, options = {}) {
-    check(options, "since, until, before, limit");
+    validateNames(options, "since, until, before, limit");
     const { before } = options;
     return this.call("history", { topicName, ...options, before: before?.id ?? before });
   }
@@ -171,7 +172,7 @@ export class Roost {
 
   async setPresence(topic, state) {
     // A disconnect is harmless, because the client sends the state again after reconnecting.
-    await this.#driver.ask("setPresence", topic, state).catch((error) => {
+    await this.#driver.call("setPresence", topic, state).catch((error) => {
       if (error.code !== "DISCONNECTED") throw error;
     });
   }
@@ -183,7 +184,7 @@ export class Roost {
   }
 
   call(method, attributes = {}, options = {}) {
-    return this.#driver.ask("request", method, attributes, options);
+    return this.#driver.call("request", method, attributes, options);
   }
 
   close() {
@@ -195,67 +196,73 @@ export class Roost {
 function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
   const machine = createMachine({ random: Math.random, ...options });
   const listeners = new Set(); // [name, function]
-  let attempt; // identifies the current connection, from fetching its token until disconnecting
+  let attempt; // identifies the current connection; set before the token is fetched, and cleared on disconnect
   let socket;
   let timer;
-  let isActing = false;
+  let isRunningEffects = false;
 
-  /** Passes an input to the machine and runs its effects. If a listener calls this, the new effects are queued. */
+  /**
+   * Passes an input to the machine, and runs the resulting effects. A nested call, for example from a listener, only
+   * queues its effects.
+   */
   const step = (input, ...values) => {
     machine.step(clock(), input, ...values);
-    if (isActing) return;
-    isActing = true;
+    if (isRunningEffects) return;
+    isRunningEffects = true;
     try {
       for (let effect; (effect = machine.effects.shift()); ) {
         const [name, ...values] = effect;
         effects[name](...values);
       }
     } finally {
-      isActing = false;
+      isRunningEffects = false;
     }
     clearTimeout(timer);
     const wait = machine.deadline - clock();
     if (wait < Infinity) timer = setTimeout(step, wait); // a closed client has no timer, so Node can exit
   };
 
-  const ask = (input, ...values) => new Promise((resolve, reject) => step(input, { resolve, reject }, ...values));
+  const call = (input, ...values) => new Promise((resolve, reject) => step(input, { resolve, reject }, ...values));
 
-  /** Returns a function that sends an ack or a reply. Their ids are valid only on the current connection. */
-  const answerer = (method) => {
-    const own = attempt;
+  /**
+   * Returns a function that sends an ack or a reply. The function fails after a reconnect, because the id of a delivery
+   * or request is valid only on the connection that received it.
+   */
+  const bindToConnection = (method) => {
+    const thisAttempt = attempt;
     return async (attributes) => {
-      if (attempt !== own) throw endedBefore(method);
-      return ask("request", method, attributes, { isOwn: true });
+      if (attempt !== thisAttempt) throw disconnectedBefore(method);
+      return call("request", method, attributes, { isInternal: true });
     };
   };
 
   const effects = {
     async connect(url) {
-      const own = (attempt = {});
-      const stepOwn = (...input) => attempt === own && step(...input);
-      let meaning = "AUTH_FAILED: no token: "; // the prefix for an error caught below
+      const thisAttempt = (attempt = {});
+      const stepIfCurrent = (...input) => attempt === thisAttempt && step(...input);
+      let reasonPrefix = "AUTH_FAILED: no token: "; // starts the close reason if the next call throws
       try {
         const fetched = await fetchToken();
-        meaning = "";
-        const load = () => import(/* webpackIgnore: true */ /* @vite-ignore */ NODE_SOCKETS).catch((error) => error);
+        reasonPrefix = "";
+        const load = () => import(/* webpackIgnore: true */ /* @vite-ignore */ WS_PACKAGE).catch((error) => error);
         WebSocket ??= (await load()).default;
         if (!WebSocket) {
-          return stepOwn("close", new RoostError("NOT_SUPPORTED", "No WebSocket: run npm install ws"));
+          return stepIfCurrent("close", new RoostError("NOT_SUPPORTED", "No WebSocket: run npm install ws"));
         }
-        if (attempt !== own) return;
+        if (attempt !== thisAttempt) return;
         step("dialing");
         socket = new WebSocket(url);
-        // The WebSocket of Node 22 has no close event if it cannot connect.
-        socket.onerror = () => stepOwn("closed", 1006);
+        // In Node 22, a WebSocket that cannot connect emits only an error event, and no close event.
+        socket.onerror = () => stepIfCurrent("closed", 1006);
         socket.onopen = () => {
           socket.onerror = () => {}; // a close event follows, with the code
-          stepOwn("opened", machine.canRenew ? fetched : token); // a fixed token may have changed meanwhile
+          stepIfCurrent("opened", machine.canRenew ? fetched : token); // a fixed token may have changed meanwhile
         };
-        socket.onmessage = ({ data }) => stepOwn("received", data);
-        socket.onclose = ({ code, reason }) => stepOwn("closed", code, reason);
+        socket.onmessage = ({ data }) => stepIfCurrent("received", data);
+        socket.onclose = ({ code, reason }) => stepIfCurrent("closed", code, reason);
       } catch (error) {
-        if (!meaning) effects.emit("error", error); // the machine reports token errors
-        stepOwn("closed", 1006, meaning + wordsOf(error));
+        if (!reasonPrefix) effects.emit("error", error); // the machine reports token errors
+        stepIfCurrent("closed", 1006, reasonPrefix + messageOf(error));
       }
     },
     // Does not wait for the close event, which can take minutes on a half-open socket.
@@ -265,83 +272,85 @@ function createDriver({ token, WebSocket = globalThis.WebSocket, ...options }) {
     },
     // If the socket has just closed, skip the send. The machine keeps the request until the close event arrives.
     send: (text) => socket?.readyState === 1 && socket.send(text),
-    renew: () => guard(async () => step("authenticate", await fetchToken())),
-    settle: (call, error, value) => (error ? call.reject(error) : call.resolve(value)),
-    reply: (request, data) => guard(() => request?.onReply?.(data)),
-    tell(subscription, name, value) {
-      if (subscription.isEnded && name !== "onEnd") return; // another listener has just ended it
-      guard(async () => {
-        const acknowledge = value.ackId && answerer("ack");
+    renewToken: () => runCallback(async () => step("authenticate", await fetchToken())),
+    completeCall: (call, error, value) => (error ? call.reject(error) : call.resolve(value)),
+    reply: (request, data) => runCallback(() => request?.onReply?.(data)),
+    deliver(subscription, name, value) {
+      if (subscription.isEnded && name !== "onEnd") return; // another listener has just unsubscribed
+      runCallback(async () => {
+        const acknowledge = value.ackId && bindToConnection("ack");
         await subscription.options[name]?.(value, subscription);
         await acknowledge?.({ ackId: value.ackId });
       });
     },
     respond({ options }, { replyTo, data, ...request }) {
-      const send = answerer("reply");
+      const send = bindToConnection("reply");
       const reply = (answer) => send({ replyTo, ...answer });
       request.reply = (message) => reply({ message, done: false });
-      guard(async () => {
+      runCallback(async () => {
         try {
           await reply({ message: await options.onRequest(data, request) });
         } catch (error) {
           effects.emit("error", error);
-          await reply({ error: wordsOf(error).slice(0, FAILURE_LIMIT) }).catch(() => {}); // one report is enough
+          await reply({ error: messageOf(error).slice(0, MAX_ERROR_LENGTH) }).catch(() => {}); // already reported
         }
       });
     },
     emit(name, value) {
-      let isHeard = name !== "error";
-      for (const [wanted, listener] of listeners) {
-        if (wanted === name) isHeard = guard(() => listener(value), name);
+      let isReported = name !== "error";
+      for (const [eventName, listener] of listeners) {
+        if (eventName === name) isReported = runCallback(() => listener(value), name);
       }
-      if (!isHeard) console.error(value);
+      if (!isReported) console.error(value);
     },
   };
 
   const fetchToken = () => (machine.canRenew ? token() : token);
 
   /** Calls application code, which may be asynchronous. Catches its errors and reports them. */
-  const guard = async (call, during) => {
+  const runCallback = async (callback, eventName) => {
     try {
-      await call();
+      await callback();
     } catch (error) {
-      if (during === "error") console.error(error);
+      if (eventName === "error") console.error(error);
       else effects.emit("error", error);
     }
   };
 
-  const keepToken = (given) => {
-    token = given;
+  const storeToken = (newToken) => {
+    token = newToken;
     machine.canRenew = isFunction(token);
   };
 
-  keepToken(token);
+  storeToken(token);
   queueMicrotask(step);
   return {
     machine,
     listeners,
     step,
-    ask,
-    setToken(given) {
-      keepToken(given);
-      if (machine.canRenew && machine.state !== "unauthorized") effects.renew();
+    call,
+    setToken(newToken) {
+      storeToken(newToken);
+      if (machine.canRenew && machine.state !== "unauthorized") effects.renewToken();
       else step("authenticate", token);
     },
   };
 }
 
 /** Throws on unknown names, so that typos are not silently ignored. */
-function check(given = {}, known) {
-  if (typeof given !== "object") throw invalid("Options must be an object.");
-  for (const name in given) {
+function validateNames(options = {}, known) {
+  if (typeof options !== "object") throw invalid("Options must be an object.");
+  for (const name in options) {
     if (!known.split(", ").includes(name)) throw invalid(`"${name}" is not one of: ${known}.`);
   }
 }
 
 const isFunction = (value) => typeof value === "function";
 
-/** Returns the handler, or throws if it is missing. A worker without one would acknowledge jobs that nobody did. */
-const checkHandler = (handler) => {
+/**
+ * Returns the handler, or throws if it is missing. Without a handler, `consume` would acknowledge unprocessed messages.
+ */
+const validateHandler = (handler) => {
   if (isFunction(handler)) return handler;
   throw invalid("The handler must be a function.");
 };
@@ -350,7 +359,10 @@ const checkHandler = (handler) => {
 const clock = () => performance.now();
 
 /** Returns the message of a thrown value. */
-const wordsOf = (error) => error?.message || String(error);
+const messageOf = (error) => error?.message || String(error);
 
-/** Returns a random id of more than 128 bits. Node 18 lacks `crypto`, and plain HTTP pages lack `randomUUID`. */
+/**
+ * Returns a random id of more than 128 bits. It does not use `crypto.randomUUID`, which is missing in Node 18 and on
+ * pages without HTTPS.
+ */
 const randomId = () => [0, 0, 0].map(() => Math.random().toString(36).slice(2)).join("");

@@ -6,11 +6,11 @@ package struct CallID: Hashable, Sendable {
     package init(_ number: Int) { self.number = number }
 }
 
-/// Identifies one of the caller's subscriptions.
-package struct FollowerID: Hashable, Comparable, Sendable {
+/// Identifies a subscriber: the state behind one `subscribe` call of the application.
+package struct SubscriberID: Hashable, Comparable, Sendable {
     package let number: Int
     package init(_ number: Int) { self.number = number }
-    package static func < (left: FollowerID, right: FollowerID) -> Bool { left.number < right.number }
+    package static func < (left: SubscriberID, right: SubscriberID) -> Bool { left.number < right.number }
 }
 
 /// An action that the state machine asks its driver to take. Effects are executed in order.
@@ -25,38 +25,38 @@ package enum Effect: Sendable {
     /// Fetch a token, then send the input `authenticate`.
     case renewToken
     /// Return the result of a call. `nil` means that the call has no value.
-    case settle(CallID, Result<JSONValue?, RoostError>)
+    case completeCall(CallID, Result<JSONValue?, RoostError>)
     /// Deliver a part of the reply to a request.
     case reply(CallID, JSONValue)
-    /// Deliver something to a subscription.
-    case tell(FollowerID, Delivery)
+    /// Deliver a message or another update to a subscriber.
+    case deliver(SubscriberID, Delivery)
     /// Pass a request to a responder. `connection` is the number of the connection that delivered the request.
-    case respond(FollowerID, JSONView, connection: Int)
-    /// Notify the client's observers.
-    case notify(Notice)
+    case respond(SubscriberID, JSONView, connection: Int)
+    /// Call the client's listeners.
+    case emit(Notice)
 }
 
-/// What a subscription receives.
+/// What a subscriber receives.
 package enum Delivery: Sendable {
     case event(Event)
     case gap(Gap)
     case presence(Presence)
     case typing([Member])
-    /// The subscription's position has changed without a message.
-    case moved(Movement)
-    /// A node has started or resumed delivery. `missed` is the number of messages lost since the last position.
+    /// The subscriber's cursor has changed, although no message was delivered.
+    case cursorUpdated(CursorUpdate)
+    /// A node has started or resumed delivery. `missed` counts the messages that were lost in the meantime.
     case resumed(isRecovered: Bool, missed: Int)
     /// The subscription has ended. The error is `nil` if the caller ended it.
     case ended(RoostError?)
 }
 
-/// A change of a subscription's position.
-package enum Movement: Sendable {
-    /// The position advances to these offsets, keyed by topic.
+/// A change to a subscriber's cursor.
+package enum CursorUpdate: Sendable {
+    /// The cursor advances to these offsets, keyed by topic.
     case advanced([String: Offsets])
-    /// The position is reset to these offsets, which may be lower. This happens if a node is missing some versions of a
-    /// table's rows. The node resends those versions once it has them.
+    /// The cursor of a table is reset to these offsets, which may be lower than before. This happens if the new node
+    /// still lacks some row versions. The node sends those versions once it has them.
     case replaced(topic: String, Offsets)
-    /// The subscription forgets its offsets in these partitions.
-    case forgotten(topic: String, partitions: [String])
+    /// These partitions are removed from the cursor.
+    case removed(topic: String, partitions: [String])
 }

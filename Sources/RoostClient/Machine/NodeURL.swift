@@ -15,12 +15,14 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
 
     /// Parses an address from the caller. Accepts `http` for `ws`, and appends `/live` to the path.
     package init(_ address: String) throws(RoostError) {
-        guard let url = Self(reading: address) else { throw RoostError(.invalidMessage, Self.trouble(with: address)) }
+        guard let url = Self(parsing: address) else {
+            throw RoostError(.invalidMessage, Self.invalidAddressMessage(for: address))
+        }
         self = url
     }
 
     /// Returns the error message for an invalid address.
-    private static func trouble(with address: String) -> String {
+    private static func invalidAddressMessage(for address: String) -> String {
         guard let end = address.firstRange(of: "://")?.lowerBound else {
             return address.isEmpty
                 ? "An address is missing, such as ws://127.0.0.1:6336."
@@ -32,7 +34,7 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
         return "\"\(address)\" is not an address such as ws://127.0.0.1:6336."
     }
 
-    private init?(reading address: String) {
+    private init?(parsing address: String) {
         let parts = address.prefix { $0 != "#" }.split(separator: ":", maxSplits: 1)
         guard parts.count == 2, parts[1].hasPrefix("//") else { return nil }
         switch parts[0] {
@@ -81,10 +83,12 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
 
     package var description: String { "\(isSecure ? "wss" : "ws")://\(authority)\(target)" }
 
-    /// Returns the URLs of a cluster's members that this client can probably reach. If the client uses a public
-    /// address, private addresses are left out. A path other than `/live` indicates a proxy, in which case the result
-    /// is empty.
-    func addresses(ofMembers members: [JSONView]) -> [NodeURL] {
+    /// Returns the URLs of the cluster's nodes that this client can probably reach. `self` is the address of the
+    /// current node.
+    ///
+    /// - If `self` is a public address, private addresses are left out.
+    /// - If the path of `self` is not `/live`, the client is behind a proxy, and the result is empty.
+    func memberURLs(_ members: [JSONView]) -> [NodeURL] {
         guard target == "/live" || target.hasPrefix("/live?") else { return [] }
         let urls = members.compactMap { member -> NodeURL? in
             guard member["state"]?.string != "left", var address = member[isSecure ? "tlsListen" : "listen"]?.string
@@ -92,17 +96,17 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
             for any in ["0.0.0.0:", "[::]:"] where address.hasPrefix(any) {
                 address = (host.contains(":") ? "[\(host)]:" : "\(host):") + address.dropFirst(any.count)
             }
-            guard let url = NodeURL(reading: "\(isSecure ? "wss" : "ws")://\(address)") else { return nil }
-            let reach = Reach(url.host)
-            return reach == .anywhere || reach == Reach(host) ? url : nil
+            guard let url = NodeURL(parsing: "\(isSecure ? "wss" : "ws")://\(address)") else { return nil }
+            let scope = Scope(url.host)
+            return scope == .anywhere || scope == Scope(host) ? url : nil
         }
         // If the client connected to a private address that belongs to no member, assume that it is a load balancer.
         // Return no URLs, so that the client keeps using it.
-        return Reach(host) == .network && !urls.contains { $0.authority == authority } ? [] : urls
+        return Scope(host) == .network && !urls.contains { $0.authority == authority } ? [] : urls
     }
 
     /// The networks from which a host can be reached.
-    private enum Reach {
+    private enum Scope {
         case machine
         /// Private addresses (RFC 1918, RFC 3927 and RFC 4193).
         case network

@@ -4,20 +4,20 @@ import NIOCore
 /// A request to a node.
 struct Request {
     /// Who made the request and receives its result.
-    enum Origin {
+    enum Requester {
         case call(CallID)
-        /// The caller's ack of a message, or reply to a request.
-        case answer(CallID)
+        /// The application acknowledges a message, or replies to a request.
+        case ackOrReply(CallID)
         /// A request that changes or queries a subscription on the node.
-        case feed(FeedRequest)
+        case subscription(SubscriptionRequest)
         /// A request for a topic's members.
-        case members(topic: String, ticket: Int)
+        case memberList(topic: String, listRequest: Int)
         case discovery
-        case nobody
+        case ignored
     }
 
     let number: Int
-    let origin: Origin
+    let requester: Requester
     let method: String
     /// The encoded message.
     let text: [UInt8]
@@ -25,44 +25,51 @@ struct Request {
     /// Whether the request is sent at most once.
     let isSentOnce: Bool
     /// Whether the node sends no response.
-    let isSilent: Bool
-    /// How many connections have ended while the request was in flight.
-    var strikes = 0
+    let isFireAndForget: Bool
+    /// How many connections have dropped while the request was in flight.
+    var failedAttempts = 0
 
     /// Whether the request is valid only on the current connection, even if it has not been sent yet.
-    var endsWithConnection: Bool { if case .call = origin { false } else { true } }
+    var endsWithConnection: Bool { if case .call = requester { false } else { true } }
 }
 
 /// The queued and in-flight requests, in call order.
 ///
-/// A single bad request could make every node close the connection, and block all other requests. To identify the bad
-/// request, every request that is in flight when a connection ends gets a strike. A request becomes a suspect after two
-/// strikes, or immediately if the close code blames the client. Suspects are sent one at a time, so only the bad
-/// request collects further strikes. It eventually fails, and the others continue.
+/// One bad request could make every node close the connection. If the client kept resending it, no other request would
+/// succeed. The client finds the bad request as follows:
+///
+/// 1. When a connection drops, each request in flight counts one failed attempt.
+/// 2. After `isolateAfterAttempts` failed attempts, a request is sent alone. From then on, only the bad request keeps
+///    failing.
+/// 3. After `maxAttempts` failed attempts, the client gives up on the request.
+///
+/// A close code that reports a client error shortens this search. All requests in flight go straight to step 2. A
+/// request that was already sent alone goes straight to step 3.
 struct Outbox {
     /// The maximum number of requests in flight. Nodes refuse more than 10,000.
-    static let window = 1_000
-    /// Close codes that blame the client: a protocol violation, or a message with an invalid type, encoding or size.
-    static let blame: Set<Int> = [1002, 1003, 1007, 1009]
-    /// A request with this many strikes is sent alone, so that only the bad request gets more strikes.
-    static let suspect = 2
-    /// A request with this many strikes fails.
-    static let guilty = 8
+    static let maxInFlight = 1_000
+    /// Close codes that report a client error: a protocol violation, or a frame with an invalid type, encoding or size.
+    static let clientErrorCodes: Set<Int> = [1002, 1003, 1007, 1009]
+    /// After this many failed attempts, a request is sent alone. An attempt fails if the connection drops while the
+    /// request is in flight.
+    static let isolateAfterAttempts = 2
+    /// After this many failed attempts, the client gives up on a request.
+    static let maxAttempts = 8
 
     private(set) var queued = CircularBuffer<Request>()
-    private(set) var sent: [Int: Request] = [:]
+    private(set) var inFlight: [Int: Request] = [:]
     private var lastNumber = 0
 
-    var count: Int { queued.count + sent.count }
+    var count: Int { queued.count + inFlight.count }
 
     mutating func add(
-        _ method: String, _ attributes: JSONValue, for origin: Request.Origin, until deadline: Duration,
-        isSentOnce: Bool = false, isSilent: Bool = false, strikes: Int = 0
+        _ method: String, _ attributes: JSONValue, for requester: Request.Requester, until deadline: Duration,
+        isSentOnce: Bool = false, isFireAndForget: Bool = false, failedAttempts: Int = 0
     ) {
         lastNumber += 1
         var writer = JSONWriter(reservingCapacity: attributes.view.range.count + method.utf8.count + 48)
         writer.beginObject()
-        if !isSilent {
+        if !isFireAndForget {
             writer.key("id")
             writer.string("\(lastNumber)")
         }
@@ -73,71 +80,77 @@ struct Outbox {
         writer.endObject()
         queued.append(
             Request(
-                number: lastNumber, origin: origin, method: method, text: writer.bytes, deadline: deadline,
-                isSentOnce: isSentOnce, isSilent: isSilent, strikes: strikes))
+                number: lastNumber, requester: requester, method: method, text: writer.bytes, deadline: deadline,
+                isSentOnce: isSentOnce, isFireAndForget: isFireAndForget, failedAttempts: failedAttempts))
     }
 
     /// Removes and returns the next request, if one may be sent now.
-    mutating func next() -> Request? {
-        guard let request = queued.first, sent.count < Self.window else { return nil }
-        // A suspect is always alone in flight, so checking any one in-flight request is enough.
-        if let inFlight = sent.first?.value, max(inFlight.strikes, request.strikes) >= Self.suspect { return nil }
+    mutating func dequeue() -> Request? {
+        guard let request = queued.first, inFlight.count < Self.maxInFlight else { return nil }
+        // A request that must be sent alone is the only one in flight, so it is enough to check one in-flight request.
+        if let other = inFlight.first?.value,
+            max(other.failedAttempts, request.failedAttempts) >= Self.isolateAfterAttempts
+        {
+            return nil
+        }
         queued.removeFirst()
-        if !request.isSilent { sent[request.number] = request }
+        if !request.isFireAndForget { inFlight[request.number] = request }
         return request
     }
 
     /// Removes the request that a response belongs to.
-    mutating func answered(_ id: String?) -> Request? {
+    mutating func removeInFlight(_ id: String?) -> Request? {
         guard let number = id.flatMap({ Int($0) }) else { return nil }
-        return sent.removeValue(forKey: number)
+        return inFlight.removeValue(forKey: number)
     }
 
     /// Removes the oldest in-flight ping. Pings are matched by order, because their responses have no id.
-    mutating func answeredPing() -> Request? {
-        let ping = sent.values.filter { $0.method == "ping" }.min { $0.number < $1.number }
-        return ping.flatMap { sent.removeValue(forKey: $0.number) }
+    mutating func removeOldestPing() -> Request? {
+        let ping = inFlight.values.filter { $0.method == "ping" }.min { $0.number < $1.number }
+        return ping.flatMap { inFlight.removeValue(forKey: $0.number) }
     }
 
-    /// Handles a disconnect. Moves retryable requests to the front of the queue, in order, and returns the rest. An
-    /// expected disconnect adds no strikes.
-    mutating func disconnected(code: Int, isExpected: Bool) -> [Request] {
-        var inFlight = sent.values.sorted { $0.number < $1.number }
-        let isAlone = inFlight.count == 1
-        for index in inFlight.indices {
-            if Self.blame.contains(code) {
-                let isConvicted = isAlone && inFlight[index].strikes >= Self.suspect
-                inFlight[index].strikes = isConvicted ? Self.guilty : max(Self.suspect, inFlight[index].strikes)
+    /// Handles a disconnect. Moves the in-flight requests that can be resent to the front of the queue, in order.
+    /// Removes and returns the requests that must fail. An expected disconnect does not count as a failed attempt.
+    mutating func requeueInFlight(code: Int, isExpected: Bool) -> [Request] {
+        var interrupted = inFlight.values.sorted { $0.number < $1.number }
+        let isAlone = interrupted.count == 1
+        for index in interrupted.indices {
+            if Self.clientErrorCodes.contains(code) {
+                let isCause = isAlone && interrupted[index].failedAttempts >= Self.isolateAfterAttempts
+                interrupted[index].failedAttempts =
+                    isCause ? Self.maxAttempts : max(Self.isolateAfterAttempts, interrupted[index].failedAttempts)
             } else if !isExpected {
-                inFlight[index].strikes += 1
+                interrupted[index].failedAttempts += 1
             }
         }
-        let isOver = { (request: Request) in request.strikes >= Self.guilty || request.endsWithConnection }
-        let over = inFlight.filter { isOver($0) || $0.isSentOnce } + queued.filter(isOver)
-        let again = inFlight.filter { !isOver($0) && !$0.isSentOnce } + queued.filter { !isOver($0) }
-        queued = CircularBuffer(again)
-        sent = [:]
-        return over
+        let mustFail = { (request: Request) in request.failedAttempts >= Self.maxAttempts || request.endsWithConnection
+        }
+        let failed = interrupted.filter { mustFail($0) || $0.isSentOnce } + queued.filter(mustFail)
+        let retried = interrupted.filter { !mustFail($0) && !$0.isSentOnce } + queued.filter { !mustFail($0) }
+        queued = CircularBuffer(retried)
+        inFlight = [:]
+        return failed
     }
 
     /// Removes and returns the requests that match a condition.
     mutating func remove(where condition: (Request) -> Bool) -> [Request] {
-        let removed = sent.values.filter(condition).sorted { $0.number < $1.number } + queued.filter(condition)
+        let removed = inFlight.values.filter(condition).sorted { $0.number < $1.number } + queued.filter(condition)
         guard !removed.isEmpty else { return [] }
-        for request in removed { sent[request.number] = nil }
+        for request in removed { inFlight[request.number] = nil }
         queued = CircularBuffer(queued.filter { !condition($0) })
         return removed
     }
 
     /// Removes an unsent call whose task was cancelled.
     mutating func cancel(_ call: CallID) {
-        if let index = queued.firstIndex(where: { if case .call(call) = $0.origin { true } else { false } }) {
+        if let index = queued.firstIndex(where: { if case .call(call) = $0.requester { true } else { false } }) {
             queued.remove(at: index)
         }
     }
 
     /// Removes the queued requests, so that other requests can go first. Requeue them with ``append(_:)``.
-    mutating func withdrawQueued() -> CircularBuffer<Request> {
+    mutating func removeQueued() -> CircularBuffer<Request> {
         defer { queued = CircularBuffer() }
         return queued
     }

@@ -1,414 +1,453 @@
 import JSON
 
-/// Manages the caller's subscriptions (*followers*) and the subscriptions on the node (*feeds*).
+/// Maps the application's subscribers to subscriptions on the node.
 ///
-/// All followers of a topic or wildcard share one feed. A node sends each topic once per connection, from one position,
-/// even if several feeds match it. A new follower that starts elsewhere therefore moves the position for every
-/// follower. The client then resubscribes from the earliest position of all followers, and each follower skips the
+/// Each `subscribe` call of the application creates a *subscriber*. All subscribers of the same topic or wildcard share
+/// one *subscription* on the node. Two subscriptions *overlap* if they may match the same topic, such as `orders/new`
+/// and `orders/+`.
+///
+/// A node keeps only one read position per topic and connection, even if several subscriptions match the topic. When a
+/// new subscriber starts from its own cursor, the node therefore moves the position for all subscribers. To repair
+/// this, the client subscribes again from the earliest cursor of all subscribers. Each subscriber then skips the
 /// messages that it has already received.
 struct Subscriptions {
-    /// How many times to try resuming on a node that does not know the topic yet. The client tries twice per second.
-    static let resumeAttempts = 60
+    /// The maximum number of attempts to resume after a temporary error, for example if the node does not know the
+    /// topic yet. The client tries twice per second.
+    static let maxResumeAttempts = 60
     /// Errors after which a resume is tried again.
-    static let transient: Set<RoostError.Code> = [
+    static let transientErrors: Set<RoostError.Code> = [
         .topicNotFound, "RATE_LIMIT_EXCEEDED", "INTERNAL_ERROR", "NOT_REPLICATED", .timeout,
     ]
 
     /// Whether a resume is waiting to be tried again.
-    private(set) var isWaiting = false
-    private var followers: [FollowerID: Follower] = [:]
-    private var feeds: [String: Feed] = [:]
+    private(set) var hasPendingRetries = false
+    private var subscribers: [SubscriberID: Subscriber] = [:]
+    private var subscriptions: [String: ServerSubscription] = [:]
     private var wildcards: [String] = []
     private var lastNumber = 0
     private var copies = RecentMessages<Copies>()
-    /// Followers waiting to start. A follower waits while any overlapping feed has a request in flight or pending.
-    private var joining: [FollowerID] = []
-    /// Paused followers that have left their feed. Each one rejoins when its reader has caught up.
-    private var absent: [FollowerID] = []
-    /// Feeds that will resume as soon as no overlapping feed has a request in flight. Overlapping subscribes must be
-    /// sent one at a time: a node may process them in any order, and the last one sets the topic's position.
-    private var deferred: [String] = []
-    /// Feeds whose position on the node was moved by one follower's subscribe. Their messages are ignored until the
-    /// feed resumes from the earliest position of all followers.
-    private var moved: Set<String> = []
+    /// Subscribers that wait to start. A subscriber waits until no overlapping subscription has a request in flight or
+    /// queued.
+    private var queuedSubscribers: [SubscriberID] = []
+    /// Subscribers that were detached from their subscription because the application reads too slowly. They are
+    /// attached again when the application has caught up.
+    private var paused: [SubscriberID] = []
+    /// Subscriptions that wait to be resumed. Subscribe requests for overlapping subscriptions are sent one at a time,
+    /// because a node may process them in any order, and the last request sets the topic's read position.
+    private var queuedResumes: [String] = []
+    /// Subscriptions whose read position on the node was moved for a single new subscriber. Their messages are ignored
+    /// until they resume from the earliest cursor of all subscribers.
+    private var repositioned: Set<String> = []
 
-    private var feedsInOrder: [Feed] { feeds.values.sorted { $0.number < $1.number } }
+    private var subscriptionsInOrder: [ServerSubscription] { subscriptions.values.sorted { $0.number < $1.number } }
 
-    // MARK: Caller actions
+    // MARK: API calls
 
-    /// Adds a follower. Returns an error if that is not possible.
-    mutating func add(_ id: FollowerID, _ follower: Follower, _ link: inout Link) -> RoostError? {
-        let topic = follower.topic
+    /// Adds a subscriber. Returns an error if that is not possible.
+    mutating func add(_ id: SubscriberID, _ subscriber: Subscriber, _ context: inout MachineContext) -> RoostError? {
+        let topic = subscriber.topic
         if topic.contains(",") { return RoostError(.invalidMessage, "Topics cannot contain commas.") }
-        let feed = feeds[topic]
-        let isFollowed = feed != nil || absent.contains { followers[$0]?.topic == topic }
-        if feed?.group != nil || (follower.options.group != nil && isFollowed) {
+        let subscription = subscriptions[topic]
+        let isSubscribed = subscription != nil || paused.contains { subscribers[$0]?.topic == topic }
+        if subscription?.group != nil || (subscriber.options.group != nil && isSubscribed) {
             return RoostError(.alreadySubscribed, "A connection consumes \(topic) for one group, or follows it.")
         }
-        followers[id] = follower
-        enterFeed(id)
-        joining.append(id)
-        startNext(&link)
+        subscribers[id] = subscriber
+        attach(id)
+        queuedSubscribers.append(id)
+        sendQueuedSubscribes(&context)
         return nil
     }
 
-    /// Removes a follower. The error is `nil` if the caller ended the subscription.
-    mutating func remove(_ id: FollowerID, _ error: RoostError?, _ link: inout Link) {
-        guard let follower = followers.removeValue(forKey: id) else { return }
-        absent.removeAll { $0 == id }
-        joining.removeAll { $0 == id }
-        let position = feeds[follower.topic]?.followers.firstIndex(of: id)
-        if let position { feeds[follower.topic]?.followers.remove(at: position) }
-        link.followerEnded(id, error)
-        if position != nil { left(follower.topic, &link) }
+    /// Removes a subscriber. The error is `nil` if the application unsubscribed.
+    mutating func remove(_ id: SubscriberID, _ error: RoostError?, _ context: inout MachineContext) {
+        guard let subscriber = subscribers.removeValue(forKey: id) else { return }
+        paused.removeAll { $0 == id }
+        queuedSubscribers.removeAll { $0 == id }
+        let position = subscriptions[subscriber.topic]?.subscribers.firstIndex(of: id)
+        if let position { subscriptions[subscriber.topic]?.subscribers.remove(at: position) }
+        context.reportEnd(id, error)
+        if position != nil { afterDetach(subscriber.topic, &context) }
     }
 
-    mutating func endAll(_ link: inout Link) {
-        for feed in feedsInOrder { end(feed.topic, nil, &link) }
-        for id in absent { remove(id, nil, &link) }
+    mutating func endAll(_ context: inout MachineContext) {
+        for subscription in subscriptionsInOrder { end(subscription.topic, nil, &context) }
+        for id in paused { remove(id, nil, &context) }
     }
 
-    /// Pauses a follower whose reader is too slow. The follower receives no messages until `proceed` resumes it from
-    /// its position.
-    mutating func pause(_ id: FollowerID, _ link: inout Link) {
-        guard let follower = followers[id], !follower.isPaused else { return }
-        followers[id]?.isPaused = true
-        joining.removeAll { $0 == id }
-        // A follower with presence stays subscribed, so that the connection remains a member of the topic.
-        if follower.options.presence || absent.contains(id) { return }
-        followers[id]?.isLive = false
-        absent.append(id)
-        feeds[follower.topic]?.followers.removeAll { $0 == id }
-        left(follower.topic, &link)
+    /// Pauses delivery to a slow reader. `unpause` later resumes from the same cursor.
+    mutating func pause(_ id: SubscriberID, _ context: inout MachineContext) {
+        guard let subscriber = subscribers[id], !subscriber.isPaused else { return }
+        subscribers[id]?.isPaused = true
+        queuedSubscribers.removeAll { $0 == id }
+        // A subscriber with presence stays subscribed, so that the connection remains a member of the topic.
+        if subscriber.options.presence || paused.contains(id) { return }
+        subscribers[id]?.isLive = false
+        paused.append(id)
+        subscriptions[subscriber.topic]?.subscribers.removeAll { $0 == id }
+        afterDetach(subscriber.topic, &context)
     }
 
-    /// Resumes a follower whose reader has caught up.
-    mutating func proceed(_ id: FollowerID, _ link: inout Link) {
-        guard followers[id]?.isPaused == true else { return }
-        followers[id]?.isPaused = false
-        followers[id]?.isLive = false
-        joining.append(id)
-        startNext(&link)
+    /// Resumes a subscriber whose reader has caught up.
+    mutating func unpause(_ id: SubscriberID, _ context: inout MachineContext) {
+        guard subscribers[id]?.isPaused == true else { return }
+        subscribers[id]?.isPaused = false
+        subscribers[id]?.isLive = false
+        queuedSubscribers.append(id)
+        sendQueuedSubscribes(&context)
     }
 
-    /// Stores this client's presence state for a topic. Returns true if the subscription is not active yet, in which
-    /// case the state is sent later.
-    mutating func setPresence(_ state: JSONValue, in topic: String) -> Bool {
-        guard let feed = feeds[topic] else { return false }
-        feeds[topic]?.members.state = state
-        return !feed.followers.contains { followers[$0]?.isLive == true }
+    /// Stores this client's presence state for a topic. Returns true if the subscription is not active yet. In that
+    /// case, the state is sent when the subscription becomes active.
+    mutating func storePresence(_ state: JSONValue, in topic: String) -> Bool {
+        guard let subscription = subscriptions[topic] else { return false }
+        subscriptions[topic]?.presence.state = state
+        return !subscription.subscribers.contains { subscribers[$0]?.isLive == true }
     }
 
     // MARK: The connection
 
     /// Resumes all subscriptions on a new connection.
-    mutating func connected(_ link: inout Link) {
-        moved = []
-        deferred = []
-        // Followers that have a position are resumed together with their feed.
-        joining.removeAll { !absent.contains($0) && followers[$0]?.isStarted == true }
-        let known = Set(joining)
-        for feed in feedsInOrder {
-            feeds[feed.topic]?.isBusy = false
-            feeds[feed.topic]?.plan = nil
-            feeds[feed.topic]?.attempts = 0
-            joining += feed.followers.filter { followers[$0]?.isStarted == false && !known.contains($0) }
+    mutating func connected(_ context: inout MachineContext) {
+        repositioned = []
+        queuedResumes = []
+        // Subscribers that have a cursor resume together with their subscription, so they can leave the queue.
+        queuedSubscribers.removeAll { !paused.contains($0) && subscribers[$0]?.hasCursor == true }
+        let known = Set(queuedSubscribers)
+        for subscription in subscriptionsInOrder {
+            subscriptions[subscription.topic]?.isBusy = false
+            subscriptions[subscription.topic]?.sentOptions = nil
+            subscriptions[subscription.topic]?.resumeAttempts = 0
+            queuedSubscribers += subscription.subscribers.filter {
+                subscribers[$0]?.hasCursor == false && !known.contains($0)
+            }
         }
-        for feed in feedsInOrder where isStarted(feed.topic) { resume(feed.topic, &link) }
-        startNext(&link)
+        for subscription in subscriptionsInOrder where hasCursor(subscription.topic) {
+            resume(subscription.topic, &context)
+        }
+        sendQueuedSubscribes(&context)
     }
 
     mutating func disconnected() {
-        for id in followers.keys { followers[id]?.isLive = false }
+        for id in subscribers.keys { subscribers[id]?.isLive = false }
     }
 
     /// Retries failed resumes. Called twice per second.
-    mutating func retry(_ link: inout Link) {
-        isWaiting = false
-        for feed in feedsInOrder where feeds[feed.topic]?.isWaiting == true { resume(feed.topic, &link) }
+    mutating func retryResumes(_ context: inout MachineContext) {
+        hasPendingRetries = false
+        for subscription in subscriptionsInOrder where subscriptions[subscription.topic]?.isRetryPending == true {
+            resume(subscription.topic, &context)
+        }
     }
 
     // MARK: Frames
 
-    mutating func received(_ event: Event, _ link: inout Link) {
+    mutating func received(_ event: Event, _ context: inout MachineContext) {
         if event.group != nil {
-            for id in feeds[event.topic]?.followers ?? [] { link.tell(id, .event(event)) }
+            for id in subscriptions[event.topic]?.subscribers ?? [] { context.deliver(id, .event(event)) }
             return
         }
         for id in receivers(of: event.topic) {
-            guard case .new(let gap, let isWanted)? = followers[id]?.accept(event, &copies) else { continue }
-            if let gap { link.tell(id, .gap(gap)) }
-            if isWanted {
-                link.tell(id, .event(event))
+            guard case .new(let gap, let shouldDeliver)? = subscribers[id]?.recordEvent(event, &copies) else {
+                continue
+            }
+            if let gap { context.deliver(id, .gap(gap)) }
+            if shouldDeliver {
+                context.deliver(id, .event(event))
             } else {
-                link.tell(id, .moved(.advanced([event.topic: [event.partition: event.offset]])))
+                context.deliver(id, .cursorUpdated(.advanced([event.topic: [event.partition: event.offset]])))
             }
         }
     }
 
-    mutating func receivedCursor(_ frame: JSONView, _ link: inout Link) {
+    mutating func receivedCursor(_ frame: JSONView, _ context: inout MachineContext) {
         guard let topic = frame["topic"]?.string, let cursor = frame["cursor"]?.offsets else { return }
-        for id in receivers(of: topic) { advance(id, [topic: cursor], &link) }
+        for id in receivers(of: topic) { advance(id, [topic: cursor], &context) }
     }
 
-    mutating func receivedGap(_ frame: JSONView, _ link: inout Link) {
+    mutating func receivedGap(_ frame: JSONView, _ context: inout MachineContext) {
         guard let topic = frame["topic"]?.string, let partition = frame["partition"]?.string,
             let first = frame["from"]?.unsigned, let last = frame["to"]?.unsigned
         else { return }
         for id in receivers(of: topic) {
-            let seen = followers[id]?.offset(topic, partition) ?? 0
-            guard last > seen else { continue }
-            followers[id]?.advance(topic, to: [partition: last])
+            let lastOffset = subscribers[id]?.offset(topic, partition) ?? 0
+            guard last > lastOffset else { continue }
+            subscribers[id]?.advance(topic, to: [partition: last])
             let reason = frame["reason"]?.string ?? ""
-            link.tell(
+            context.deliver(
                 id,
-                .gap(Gap(topic: topic, partition: partition, reason: reason, first: max(first, seen + 1), last: last)))
+                .gap(
+                    Gap(
+                        topic: topic, partition: partition, reason: reason, first: max(first, lastOffset + 1),
+                        last: last)))
         }
     }
 
-    /// Handles the node's notice that it has stopped delivering a topic. Applies to all matching subscriptions.
-    mutating func receivedEnd(_ frame: JSONView, _ link: inout Link) {
+    /// Handles a node's notice that it has stopped sending a topic. The client may have subscribed to the topic by name
+    /// or with a wildcard.
+    mutating func receivedUnsubscribed(_ frame: JSONView, _ context: inout MachineContext) {
         guard let topic = frame["topic"]?.string else { return }
         let error = RoostError(frame)
         if error.code == "INTERNAL_ERROR" {
-            // The node could not read the next messages, so the subscriptions are resumed.
-            for related in feeds[topic]?.group == nil ? related(topic) : [topic] {
-                let isBusy = feeds[related]?.isBusy ?? false
-                feeds[related]?.isWaiting = !isBusy
+            // The node could not read the next messages. The client subscribes again to get them.
+            for affected in subscriptions[topic]?.group == nil ? overlapping(topic) : [topic] {
+                let isBusy = subscriptions[affected]?.isBusy ?? false
+                subscriptions[affected]?.isRetryPending = !isBusy
             }
-            isWaiting = true
+            hasPendingRetries = true
             return
         }
-        for id in wildcards.flatMap({ feeds[$0]?.followers ?? [] }) {
-            for movement in followers[id]?.topicEnded(topic, at: link.now) ?? [] { link.tell(id, .moved(movement)) }
+        for id in wildcards.flatMap({ subscriptions[$0]?.subscribers ?? [] }) {
+            for update in subscribers[id]?.markTopicDeleted(topic, at: context.now) ?? [] {
+                context.deliver(id, .cursorUpdated(update))
+            }
         }
-        // Do not end a feed that has a request in flight. The response will show whether the topic is still available.
-        if let feed = feeds[topic], !feed.isBusy {
-            end(topic, error, &link)
+        // If a request is in flight, wait for its response, which shows whether the topic is still available.
+        if let subscription = subscriptions[topic], !subscription.isBusy {
+            end(topic, error, &context)
         } else if error.code == "CONNECTION_LIMIT" {
-            link.report(error)
+            context.reportError(error)
         }
     }
 
-    mutating func receivedPresence(_ frame: JSONView, _ link: inout Link) {
-        guard let topic = frame["topic"]?.string, let feed = feeds[topic], feed.members.ticket == nil,
+    mutating func receivedPresence(_ frame: JSONView, _ context: inout MachineContext) {
+        guard let topic = frame["topic"]?.string, let subscription = subscriptions[topic],
+            subscription.presence.listRequest == nil,
             let event = frame["event"]?.string, let data = frame["data"]
         else { return }
-        if event != "count", feed.members.isCrowd { return askForMembers(topic, &link) }
-        guard let presence = feeds[topic]?.members.update(event, data, former: link.former) else { return }
-        tellAll(topic, .presence(presence), &link)
+        if event != "count", subscription.presence.isCountOnly { return syncPresence(topic, &context) }
+        guard
+            let presence = subscriptions[topic]?.presence.update(
+                event, data, previousSessions: context.previousSessions)
+        else { return }
+        deliverToAll(topic, .presence(presence), &context)
     }
 
-    mutating func receivedTyping(_ frame: JSONView, _ link: inout Link) {
+    mutating func receivedTyping(_ frame: JSONView, _ context: inout MachineContext) {
         guard let topic = frame["topic"]?.string, let data = frame["data"] else { return }
-        feeds[topic]?.members.typing(data, isTyping: frame["event"]?.string == "start")
-        if let feed = feeds[topic] { tellAll(topic, .typing(feed.members.typists), &link) }
+        subscriptions[topic]?.presence.setTyping(data, isTyping: frame["event"]?.string == "start")
+        if let subscription = subscriptions[topic] {
+            deliverToAll(topic, .typing(subscription.presence.typists), &context)
+        }
     }
 
     /// Passes a request to this client's responder.
-    func receivedRequest(_ frame: JSONView, _ link: inout Link) {
-        let feed = frame["topic"]?.string.flatMap { feeds[$0] }
-        guard let responder = feed?.followers.first(where: { followers[$0]?.options.respond == true }) else { return }
-        link.perform(.respond(responder, frame, connection: link.connectionNumber))
+    func receivedRequest(_ frame: JSONView, _ context: inout MachineContext) {
+        let subscription = frame["topic"]?.string.flatMap { subscriptions[$0] }
+        guard let responder = subscription?.subscribers.first(where: { subscribers[$0]?.options.respond == true })
+        else { return }
+        context.addEffect(.respond(responder, frame, connection: context.connectionNumber))
     }
 
-    /// Returns the followers that currently receive messages of a topic.
-    private func receivers(of topic: String) -> [FollowerID] {
-        if !moved.isEmpty, moved.contains(where: { topicMatches($0, topic) }) { return [] }
-        var found = feeds[topic]?.followers ?? []
+    /// Returns the subscribers that currently receive messages of a topic.
+    private func receivers(of topic: String) -> [SubscriberID] {
+        if !repositioned.isEmpty, repositioned.contains(where: { topicMatches($0, topic) }) { return [] }
+        var found = subscriptions[topic]?.subscribers ?? []
         for wildcard in wildcards where wildcard != topic && topicMatches(wildcard, topic) {
-            found += feeds[wildcard]?.followers ?? []
+            found += subscriptions[wildcard]?.subscribers ?? []
         }
-        return found.filter { id in followers[id].map { $0.isLive && !$0.isPaused } ?? false }
+        return found.filter { id in subscribers[id].map { $0.isLive && !$0.isPaused } ?? false }
     }
 
-    // MARK: Feeds
+    // MARK: Requests to the node
 
-    private func isStarted(_ topic: String) -> Bool {
-        feeds[topic]?.followers.contains { followers[$0]?.isStarted == true } ?? false
+    private func hasCursor(_ topic: String) -> Bool {
+        subscriptions[topic]?.subscribers.contains { subscribers[$0]?.hasCursor == true } ?? false
     }
 
-    private mutating func enterFeed(_ id: FollowerID) {
-        guard let follower = followers[id] else { return }
-        let topic = follower.topic
-        if feeds[topic] == nil {
+    private mutating func attach(_ id: SubscriberID) {
+        guard let subscriber = subscribers[id] else { return }
+        let topic = subscriber.topic
+        if subscriptions[topic] == nil {
             lastNumber += 1
-            feeds[topic] = Feed(number: lastNumber, topic: topic, group: follower.options.group)
+            subscriptions[topic] = ServerSubscription(number: lastNumber, topic: topic, group: subscriber.options.group)
             if isWildcard(topic) { wildcards.append(topic) }
         }
-        if feeds[topic]?.followers.contains(id) == false { feeds[topic]?.followers.append(id) }
+        if subscriptions[topic]?.subscribers.contains(id) == false { subscriptions[topic]?.subscribers.append(id) }
     }
 
-    /// Updates a feed after a follower has left. Ends the feed if no followers remain.
-    private mutating func left(_ topic: String, _ link: inout Link) {
-        guard let feed = feeds[topic] else { return }
-        guard feed.followers.isEmpty else { return check(topic, &link) }
-        feeds[topic] = nil
+    /// Updates a subscription after a subscriber has left. Unsubscribes on the node if no subscribers remain.
+    private mutating func afterDetach(_ topic: String, _ context: inout MachineContext) {
+        guard let subscription = subscriptions[topic] else { return }
+        guard subscription.subscribers.isEmpty else { return resubscribeIfOptionsChanged(topic, &context) }
+        subscriptions[topic] = nil
         wildcards.removeAll { $0 == topic }
-        deferred.removeAll { $0 == topic }
-        if feed.plan != nil, link.isConnected {
-            link.ask("unsubscribe", ["topicName": JSONValue(stringLiteral: topic)])
+        queuedResumes.removeAll { $0 == topic }
+        if subscription.sentOptions != nil, context.isConnected {
+            context.sendInternal("unsubscribe", ["topicName": JSONValue(stringLiteral: topic)])
         }
-        let wasMoved = moved.remove(topic) != nil
-        if wasMoved || feed.isBusy { rewind(topic, &link) }
-        startNext(&link)
+        let wasRepositioned = repositioned.remove(topic) != nil
+        if wasRepositioned || subscription.isBusy { resumeOverlapping(topic, &context) }
+        sendQueuedSubscribes(&context)
     }
 
-    /// Removes all followers of a feed that no longer exists on the node.
-    private mutating func end(_ topic: String, _ error: RoostError?, _ link: inout Link) {
-        feeds[topic]?.isEnding = true
-        feeds[topic]?.plan = nil
-        for id in feeds[topic]?.followers ?? [] { remove(id, error, &link) }
+    /// Ends a subscription and all of its subscribers, without sending an unsubscribe request.
+    private mutating func end(_ topic: String, _ error: RoostError?, _ context: inout MachineContext) {
+        subscriptions[topic]?.isEnding = true
+        subscriptions[topic]?.sentOptions = nil
+        for id in subscriptions[topic]?.subscribers ?? [] { remove(id, error, &context) }
     }
 
-    /// Runs deferred resumes, then starts waiting followers in order. A resume or follower keeps waiting while an
-    /// overlapping feed is busy.
-    private mutating func startNext(_ link: inout Link) {
-        guard link.isConnected else { return }
-        for topic in deferred where deferred.contains(topic) { resume(topic, &link) }
-        for id in joining {
-            guard joining.contains(id), let topic = followers[id]?.topic else { continue }
-            let isBlocked = related(topic).contains { each in
-                feeds[each].map { $0.isBusy || $0.isWaiting || deferred.contains(each) } ?? false
+    /// Sends the queued resumes, and then starts the queued subscribers. An entry stays in its queue while an
+    /// overlapping subscription has a request in flight.
+    private mutating func sendQueuedSubscribes(_ context: inout MachineContext) {
+        guard context.isConnected else { return }
+        for topic in queuedResumes where queuedResumes.contains(topic) { resume(topic, &context) }
+        for id in queuedSubscribers {
+            guard queuedSubscribers.contains(id), let topic = subscribers[id]?.topic else { continue }
+            let isBlocked = overlapping(topic).contains { each in
+                subscriptions[each].map { $0.isBusy || $0.isRetryPending || queuedResumes.contains(each) } ?? false
             }
             if isBlocked { continue }
-            joining.removeAll { $0 == id }
-            start(id, &link)
+            queuedSubscribers.removeAll { $0 == id }
+            startSubscriber(id, &context)
         }
     }
 
-    private mutating func start(_ id: FollowerID, _ link: inout Link) {
-        guard let follower = followers[id] else { return }
-        let topic = follower.topic
-        absent.removeAll { $0 == id }
-        enterFeed(id)
-        if follower.isStarted { return resume(topic, &link) }
-        let isShared = !sharing(topic).isEmpty
-        if isShared, follower.options.since == nil, !isWildcard(topic) {
-            // The other followers may still be reading old messages. Subscribing without a position would skip those
-            // messages, so look up the topic's current position first.
-            ask(topic, "get-topic", ["topicName": JSONValue(stringLiteral: topic)], .locate(id), &link)
+    private mutating func startSubscriber(_ id: SubscriberID, _ context: inout MachineContext) {
+        guard let subscriber = subscribers[id] else { return }
+        let topic = subscriber.topic
+        paused.removeAll { $0 == id }
+        attach(id)
+        if subscriber.hasCursor { return resume(topic, &context) }
+        let isShared = !overlappingSubscribers(topic).isEmpty
+        if isShared, subscriber.options.since == nil, !isWildcard(topic) {
+            // A subscribe without `since` could skip messages that other subscribers still need. Look up the topic's
+            // newest offsets instead, and use them as this subscriber's cursor.
+            sendRequest(
+                topic, "get-topic", ["topicName": JSONValue(stringLiteral: topic)], .getNewestCursor(id), &context)
         } else {
-            let attributes = plan(topic, since: follower.options.since)
-            ask(topic, "subscribe", attributes, .start(id, isShared: isShared), &link)
+            let attributes = subscribeOptions(topic, since: subscriber.options.since)
+            sendRequest(topic, "subscribe", attributes, .start(id, isShared: isShared), &context)
         }
     }
 
-    /// Resumes the feeds that overlap a topic after a follower has left. That follower's subscribe may have moved their
-    /// position on the node.
-    private mutating func rewind(_ topic: String, _ link: inout Link) {
-        guard link.isConnected else { return }
-        for each in related(topic).filter(isStarted) {
-            moved.insert(each)
-            resume(each, &link)
+    /// Resumes the subscriptions that overlap a topic. This is needed after a subscriber has left, because its
+    /// subscribe request may have moved the read position on the node.
+    private mutating func resumeOverlapping(_ topic: String, _ context: inout MachineContext) {
+        guard context.isConnected else { return }
+        for each in overlapping(topic).filter(hasCursor) {
+            repositioned.insert(each)
+            resume(each, &context)
         }
     }
 
-    /// Resumes a feed from the earliest position of all related followers.
-    private mutating func resume(_ topic: String, _ link: inout Link) {
-        feeds[topic]?.isWaiting = false
-        deferred.removeAll { $0 == topic }
-        guard isStarted(topic), let feed = feeds[topic] else {
-            // There is nothing to resume: the feed has ended, or none of its followers has a position.
-            if moved.remove(topic) != nil { rewind(topic, &link) }
-            return startNext(&link)
+    /// Subscribes again, from the earliest cursor of all subscribers that may receive the same messages.
+    private mutating func resume(_ topic: String, _ context: inout MachineContext) {
+        subscriptions[topic]?.isRetryPending = false
+        queuedResumes.removeAll { $0 == topic }
+        guard hasCursor(topic), let subscription = subscriptions[topic] else {
+            // There is nothing to resume: the subscription has ended, or none of its subscribers has a cursor.
+            if repositioned.remove(topic) != nil { resumeOverlapping(topic, &context) }
+            return sendQueuedSubscribes(&context)
         }
-        if feed.isBusy || related(topic).contains(where: { feeds[$0]?.isBusy == true }) {
-            deferred.append(topic)
+        if subscription.isBusy || overlapping(topic).contains(where: { subscriptions[$0]?.isBusy == true }) {
+            queuedResumes.append(topic)
             return
         }
-        ask(topic, "subscribe", plan(topic, since: feed.group == nil ? earliestCursor(topic) : nil), .resume, &link)
+        sendRequest(
+            topic, "subscribe", subscribeOptions(topic, since: subscription.group == nil ? earliestCursor(topic) : nil),
+            .resume, &context)
     }
 
-    /// Sends a request about a feed. Its response is ignored if the feed has ended by then.
-    private mutating func ask(
-        _ topic: String, _ method: String, _ attributes: JSONValue, _ purpose: FeedRequest.Purpose, _ link: inout Link
+    /// Sends a request on behalf of a subscription. If the subscription ends before the response arrives, the response
+    /// is ignored.
+    private mutating func sendRequest(
+        _ topic: String, _ method: String, _ attributes: JSONValue, _ purpose: SubscriptionRequest.Purpose,
+        _ context: inout MachineContext
     ) {
-        guard let feed = feeds[topic] else { return }
-        feeds[topic]?.isBusy = true
+        guard let subscription = subscriptions[topic] else { return }
+        subscriptions[topic]?.isBusy = true
         if method == "subscribe" {
-            let plan = Array(plan(topic).view.bytes)
-            feeds[topic]?.plan = plan
+            let options = Array(subscribeOptions(topic).view.bytes)
+            subscriptions[topic]?.sentOptions = options
         }
-        let request = FeedRequest(topic: topic, feed: feed.number, purpose: purpose)
-        link.ask(method, attributes, for: .feed(request), strikes: feed.strikes)
+        let request = SubscriptionRequest(topic: topic, subscriptionNumber: subscription.number, purpose: purpose)
+        context.sendInternal(
+            method, attributes, for: .subscription(request), failedAttempts: subscription.failedAttempts)
     }
 
-    mutating func answered(
-        _ request: FeedRequest, _ outcome: Result<JSONView?, RoostError>, strikes: Int, _ link: inout Link
+    mutating func receivedResponse(
+        to request: SubscriptionRequest, _ outcome: Result<JSONView?, RoostError>, failedAttempts: Int,
+        _ context: inout MachineContext
     ) {
         let topic = request.topic
-        guard feeds[topic]?.number == request.feed else { return }
-        feeds[topic]?.isBusy = false
-        if case .failure(let error) = outcome, error.code == .disconnected, strikes > 0 {
-            feeds[topic]?.strikes = strikes
-            if strikes >= Outbox.guilty { end(topic, error, &link) }
+        guard subscriptions[topic]?.number == request.subscriptionNumber else { return }
+        subscriptions[topic]?.isBusy = false
+        if case .failure(let error) = outcome, error.code == .disconnected, failedAttempts > 0 {
+            subscriptions[topic]?.failedAttempts = failedAttempts
+            if failedAttempts >= Outbox.maxAttempts { end(topic, error, &context) }
             return  // the request is retried on the next node
         }
-        feeds[topic]?.strikes = 0
-        guard link.isConnected else { return }
+        subscriptions[topic]?.failedAttempts = 0
+        guard context.isConnected else { return }
         switch (request.purpose, outcome) {
-        case (.start(let id, _), .failure(let error)), (.locate(let id), .failure(let error)): remove(id, error, &link)
-        case (.locate(let id), .success(let data)):
-            setStart(id, [topic: data?["heads"]?.offsets ?? [:]], data, &link)
-            if isStarted(topic) { resume(topic, &link) }
-        case (.start(let id, let isShared), .success(let data)): started(id, topic, isShared: isShared, data, &link)
-        case (.resume, .failure(let error)): resumeRefused(topic, error, &link)
-        case (.resume, .success(let data)): resumed(topic, data, &link)
+        case (.start(let id, _), .failure(let error)), (.getNewestCursor(let id), .failure(let error)):
+            remove(id, error, &context)
+        case (.getNewestCursor(let id), .success(let data)):
+            setStartCursor(id, [topic: data?["heads"]?.offsets ?? [:]], data, &context)
+            if hasCursor(topic) { resume(topic, &context) }
+        case (.start(let id, let isShared), .success(let data)):
+            subscribeSucceeded(id, topic, isShared: isShared, data, &context)
+        case (.resume, .failure(let error)): resumeFailed(topic, error, &context)
+        case (.resume, .success(let data)): resumeSucceeded(topic, data, &context)
         }
-        if feeds[topic]?.number == request.feed { check(topic, &link) }
-        startNext(&link)
+        if subscriptions[topic]?.number == request.subscriptionNumber { resubscribeIfOptionsChanged(topic, &context) }
+        sendQueuedSubscribes(&context)
     }
 
-    private mutating func started(
-        _ id: FollowerID, _ topic: String, isShared: Bool, _ data: JSONView?, _ link: inout Link
+    private mutating func subscribeSucceeded(
+        _ id: SubscriberID, _ topic: String, isShared: Bool, _ data: JSONView?, _ context: inout MachineContext
     ) {
-        guard feeds[topic]?.followers.contains(id) == true else { return rewind(topic, &link) }
-        setStart(id, cursors(data, topic), data, &link)
-        guard isShared else { return delivering(topic, &link) }
-        moved.insert(topic)
-        resume(topic, &link)
+        guard subscriptions[topic]?.subscribers.contains(id) == true else { return resumeOverlapping(topic, &context) }
+        setStartCursor(id, cursors(data, topic), data, &context)
+        guard isShared else { return markLive(topic, &context) }
+        repositioned.insert(topic)
+        resume(topic, &context)
     }
 
-    private mutating func setStart(
-        _ id: FollowerID, _ cursors: [String: Offsets], _ data: JSONView?, _ link: inout Link
+    private mutating func setStartCursor(
+        _ id: SubscriberID, _ cursors: [String: Offsets], _ data: JSONView?, _ context: inout MachineContext
     ) {
-        guard followers[id] != nil else { return }
-        advance(id, cursors, &link)
-        followers[id]?.isStarted = true
-        tellRecovery(id, data, &link)
+        guard subscribers[id] != nil else { return }
+        advance(id, cursors, &context)
+        subscribers[id]?.hasCursor = true
+        deliverRecoveryStatus(id, data, &context)
     }
 
-    private mutating func resumeRefused(_ topic: String, _ error: RoostError, _ link: inout Link) {
-        guard isStarted(topic) else { return resume(topic, &link) }
-        if error.code == "CURSOR_TOO_OLD", forget(topic, error, &link) { return resume(topic, &link) }
-        feeds[topic]?.attempts += 1
-        guard Self.transient.contains(error.code), let feed = feeds[topic], feed.attempts < Self.resumeAttempts else {
-            return end(topic, error, &link)
+    private mutating func resumeFailed(_ topic: String, _ error: RoostError, _ context: inout MachineContext) {
+        guard hasCursor(topic) else { return resume(topic, &context) }
+        if error.code == "CURSOR_TOO_OLD", dropExpiredOffsets(topic, error, &context) { return resume(topic, &context) }
+        subscriptions[topic]?.resumeAttempts += 1
+        guard Self.transientErrors.contains(error.code), let subscription = subscriptions[topic],
+            subscription.resumeAttempts < Self.maxResumeAttempts
+        else {
+            return end(topic, error, &context)
         }
-        feeds[topic]?.isWaiting = true
-        isWaiting = true
+        subscriptions[topic]?.isRetryPending = true
+        hasPendingRetries = true
     }
 
-    private mutating func resumed(_ topic: String, _ data: JSONView?, _ link: inout Link) {
-        if deferred.contains(topic) { return }  // the position has changed since the request
-        moved.remove(topic)
-        feeds[topic]?.attempts = 0
+    private mutating func resumeSucceeded(_ topic: String, _ data: JSONView?, _ context: inout MachineContext) {
+        if queuedResumes.contains(topic) { return }  // the position has changed since the request
+        repositioned.remove(topic)
+        subscriptions[topic]?.resumeAttempts = 0
         let cursors = cursors(data, topic)
-        for id in feeds[topic]?.followers ?? [] where link.unsettled[id] == nil && !joining.contains(id) {
+        for id in subscriptions[topic]?.subscribers ?? []
+        where context.pendingSubscribes[id] == nil && !queuedSubscribers.contains(id) {
             for (topic, cursor) in cursors {
-                if followers[id]?.resume(topic, at: cursor) == true {
-                    link.tell(id, .moved(.replaced(topic: topic, cursor)))
+                if subscribers[id]?.resetTableCursor(topic, at: cursor) == true {
+                    context.deliver(id, .cursorUpdated(.replaced(topic: topic, cursor)))
                     continue
                 }
-                // The cursor describes the shared feed, not this follower. Take only the entries that mark partitions
-                // as complete, because those apply to every follower.
+                // The node's cursor belongs to the shared subscription, not to this subscriber. Apply only the entries
+                // that mark a partition as fully read, because those are valid for every subscriber.
                 let complete = cursor.filter { $0.value == Offsets.complete }
-                if !complete.isEmpty { advance(id, [topic: complete], &link) }
+                if !complete.isEmpty { advance(id, [topic: complete], &context) }
             }
-            tellRecovery(id, data, &link)
+            deliverRecoveryStatus(id, data, &context)
         }
-        delivering(topic, &link)
+        markLive(topic, &context)
     }
 
     /// Returns the cursors in a response, by topic.
@@ -418,40 +457,47 @@ struct Subscriptions {
         return Dictionary(cursor.members().map { ($0.key, $0.value.offsets) }) { first, _ in first }
     }
 
-    private mutating func advance(_ id: FollowerID, _ cursors: [String: Offsets], _ link: inout Link) {
-        for (topic, cursor) in cursors { followers[id]?.advance(topic, to: cursor) }
-        link.tell(id, .moved(.advanced(cursors)))
+    private mutating func advance(_ id: SubscriberID, _ cursors: [String: Offsets], _ context: inout MachineContext) {
+        for (topic, cursor) in cursors { subscribers[id]?.advance(topic, to: cursor) }
+        context.deliver(id, .cursorUpdated(.advanced(cursors)))
     }
 
-    private func tellRecovery(_ id: FollowerID, _ data: JSONView?, _ link: inout Link) {
+    private func deliverRecoveryStatus(_ id: SubscriberID, _ data: JSONView?, _ context: inout MachineContext) {
         let missed = data?["missed"]?.integer.map(Int.init) ?? 0
-        link.tell(id, .resumed(isRecovered: data?["recovered"]?.bool ?? true, missed: missed))
+        context.deliver(id, .resumed(isRecovered: data?["recovered"]?.bool ?? true, missed: missed))
     }
 
-    /// Marks a feed's followers as active, except those that are still waiting for their start position.
-    private mutating func delivering(_ topic: String, _ link: inout Link) {
+    /// Marks the subscribers as active, and completes their `subscribe` calls. Skips subscribers that are still waiting
+    /// to start.
+    private mutating func markLive(_ topic: String, _ context: inout MachineContext) {
         var wantsPresence = false
-        for id in feeds[topic]?.followers ?? [] {
-            guard let follower = followers[id] else { continue }
-            wantsPresence = wantsPresence || follower.options.presence
-            guard follower.isStarted, !joining.contains(id) else { continue }
-            followers[id]?.isLive = true
-            link.followerStarted(id)
+        for id in subscriptions[topic]?.subscribers ?? [] {
+            guard let subscriber = subscribers[id] else { continue }
+            wantsPresence = wantsPresence || subscriber.options.presence
+            guard subscriber.hasCursor, !queuedSubscribers.contains(id) else { continue }
+            subscribers[id]?.isLive = true
+            context.resolveSubscribe(id)
         }
-        if wantsPresence { askForMembers(topic, &link) }
+        if wantsPresence { syncPresence(topic, &context) }
     }
 
-    /// Subscribes again if the combined options of a feed's followers have changed.
-    private mutating func check(_ topic: String, _ link: inout Link) {
-        guard let feed = feeds[topic], link.isConnected, !feed.isEnding, !feed.isBusy else { return }
-        let isStarted = isStarted(topic)
-        if feed.isWaiting && isStarted { return }
-        if feed.isWaiting || (isStarted && feed.plan != Array(plan(topic).view.bytes)) { resume(topic, &link) }
+    /// Subscribes again if the combined options of the subscribers have changed.
+    private mutating func resubscribeIfOptionsChanged(_ topic: String, _ context: inout MachineContext) {
+        guard let subscription = subscriptions[topic], context.isConnected, !subscription.isEnding, !subscription.isBusy
+        else { return }
+        let hasCursor = hasCursor(topic)
+        if subscription.isRetryPending && hasCursor { return }
+        if subscription.isRetryPending
+            || (hasCursor && subscription.sentOptions != Array(subscribeOptions(topic).view.bytes))
+        {
+            resume(topic, &context)
+        }
     }
 
-    /// Returns the attributes of a subscribe that covers all followers of a feed.
-    private func plan(_ topic: String, since: JSONValue? = nil) -> JSONValue {
-        let wishes = feeds[topic]?.followers.compactMap { followers[$0]?.options } ?? []
+    /// Returns the options for a subscribe request. They combine the needs of all subscribers that share the
+    /// subscription.
+    private func subscribeOptions(_ topic: String, since: JSONValue? = nil) -> JSONValue {
+        let allOptions = subscriptions[topic]?.subscribers.compactMap { subscribers[$0]?.options } ?? []
         return JSONValue { writer in
             writer.beginObject()
             writer.key("topicName")
@@ -460,7 +506,7 @@ struct Subscriptions {
                 writer.key("since")
                 writer.raw(since.view.bytes)
             }
-            if let first = wishes.first, let group = first.group {
+            if let first = allOptions.first, let group = first.group {
                 writer.key("group")
                 writer.string(group)
                 writer.key("ack")
@@ -469,8 +515,8 @@ struct Subscriptions {
                     writer.key("ackTimeout")
                     writer.integer(timeout.wholeMilliseconds)
                 }
-            } else if let first = wishes.first {
-                if !first.filters.isEmpty, wishes.allSatisfy({ $0.filters == first.filters }) {
+            } else if let first = allOptions.first {
+                if !first.filters.isEmpty, allOptions.allSatisfy({ $0.filters == first.filters }) {
                     writer.key("filters")
                     writer.beginObject()
                     for (key, value) in first.filters.sorted(by: { $0.key < $1.key }) {
@@ -479,11 +525,11 @@ struct Subscriptions {
                     }
                     writer.endObject()
                 }
-                if wishes.contains(where: \.presence) {
+                if allOptions.contains(where: \.presence) {
                     writer.key("presence")
                     writer.bool(true)
                 }
-                if wishes.contains(where: \.respond) {
+                if allOptions.contains(where: \.respond) {
                     writer.key("respond")
                     writer.bool(true)
                 }
@@ -492,32 +538,34 @@ struct Subscriptions {
         }
     }
 
-    /// Returns the feeds that may overlap a topic or wildcard, including the feed for `topic` itself.
-    private func related(_ topic: String) -> [String] {
+    /// Returns the subscriptions that may overlap a topic or wildcard, including the one for `topic` itself.
+    private func overlapping(_ topic: String) -> [String] {
         let candidates: [String]
-        let isWild = isWildcard(topic)
-        if isWild {
-            candidates = feedsInOrder.map(\.topic)
+        let isWildcardTopic = isWildcard(topic)
+        if isWildcardTopic {
+            candidates = subscriptionsInOrder.map(\.topic)
         } else {
-            candidates = (feeds[topic] == nil ? [] : [topic]) + wildcards
+            candidates = (subscriptions[topic] == nil ? [] : [topic]) + wildcards
         }
         return candidates.filter { other in
-            feeds[other]?.group == nil
-                && (isWild && isWildcard(other) || topicMatches(topic, other) || topicMatches(other, topic))
+            subscriptions[other]?.group == nil
+                && (isWildcardTopic && isWildcard(other) || topicMatches(topic, other) || topicMatches(other, topic))
         }
     }
 
-    /// Returns the followers that already have a position, from all feeds that may overlap `topic`.
-    private func sharing(_ topic: String) -> [FollowerID] {
-        related(topic).flatMap { feeds[$0]?.followers ?? [] }.filter { followers[$0]?.isStarted == true }
+    /// Returns the subscribers of all overlapping subscriptions, except subscribers that have no cursor yet.
+    private func overlappingSubscribers(_ topic: String) -> [SubscriberID] {
+        overlapping(topic).flatMap { subscriptions[$0]?.subscribers ?? [] }.filter {
+            subscribers[$0]?.hasCursor == true
+        }
     }
 
-    /// Returns the earliest position among a topic's followers. For a wildcard, returns one position per matching
-    /// topic.
+    /// Returns the earliest cursor of all subscribers that receive a topic. For a wildcard, returns one cursor for each
+    /// matching topic.
     private func earliestCursor(_ filter: String) -> JSONValue {
-        let sharing = sharing(filter).compactMap { followers[$0] }
+        let candidates = overlappingSubscribers(filter).compactMap { subscribers[$0] }
         func earliest(_ topic: String) -> Offsets {
-            let cursors = sharing.filter { topicMatches($0.topic, topic) }.map { $0.cursors[topic] ?? [:] }
+            let cursors = candidates.filter { topicMatches($0.topic, topic) }.map { $0.cursors[topic] ?? [:] }
             var earliest: Offsets = [:]
             for partition in Set(cursors.flatMap(\.keys)) {
                 let offset = cursors.map { $0.offset(of: partition) }.min() ?? 0
@@ -527,58 +575,66 @@ struct Subscriptions {
         }
         return JSONValue { writer in
             guard isWildcard(filter) else { return writer.write(earliest(filter)) }
-            let topics = Set(sharing.flatMap(\.cursors.keys)).filter { topicMatches(filter, $0) }
+            let topics = Set(candidates.flatMap(\.cursors.keys)).filter { topicMatches(filter, $0) }
             writer.write(Dictionary(uniqueKeysWithValues: topics.map { ($0, earliest($0)) }))
         }
     }
 
-    /// Removes positions that the node no longer knows, and reports them as gaps. Returns whether there were any.
-    private mutating func forget(_ topic: String, _ error: RoostError, _ link: inout Link) -> Bool {
+    /// Handles `CURSOR_TOO_OLD`. Removes the partitions that the error names from the subscribers' cursors, and reports
+    /// a gap for each partition. Returns whether any partition was removed.
+    private mutating func dropExpiredOffsets(_ topic: String, _ error: RoostError, _ context: inout MachineContext)
+        -> Bool
+    {
         var hasFound = false
-        for id in sharing(topic) {
-            for (topic, cursor) in followers[id]?.cursors ?? [:] {
+        for id in overlappingSubscribers(topic) {
+            for (topic, cursor) in subscribers[id]?.cursors ?? [:] {
                 let partitions = cursor.keys.filter(error.message.contains).sorted()
                 guard !partitions.isEmpty else { continue }
                 hasFound = true
-                followers[id]?.forget(partitions, of: topic)
-                link.tell(id, .moved(.forgotten(topic: topic, partitions: partitions)))
+                subscribers[id]?.removeOffsets(partitions, of: topic)
+                context.deliver(id, .cursorUpdated(.removed(topic: topic, partitions: partitions)))
                 for partition in partitions {
-                    link.tell(id, .gap(Gap(topic: topic, partition: partition, reason: error.code.rawValue)))
+                    context.deliver(id, .gap(Gap(topic: topic, partition: partition, reason: error.code.rawValue)))
                 }
             }
         }
         return hasFound
     }
 
-    // MARK: Members
+    // MARK: Presence
 
-    /// Requests the member list and resends this client's presence state. This is needed after each subscribe, because
-    /// the members may have changed while the client was disconnected.
-    private mutating func askForMembers(_ topic: String, _ link: inout Link) {
-        guard let feed = feeds[topic] else { return }
+    /// Sends this client's presence state, and requests the member list. Both are needed after each subscribe: a node
+    /// treats a new connection as a new member, and the list may have changed in the meantime.
+    private mutating func syncPresence(_ topic: String, _ context: inout MachineContext) {
+        guard let subscription = subscriptions[topic] else { return }
         let name = JSONValue(stringLiteral: topic)
-        if feeds[topic]?.members.forgetTypists() == true { tellAll(topic, .typing([]), &link) }
-        if let state = feed.members.state { link.ask("set-presence", ["topicName": name, "state": state]) }
+        if subscriptions[topic]?.presence.clearTypists() == true { deliverToAll(topic, .typing([]), &context) }
+        if let state = subscription.presence.state {
+            context.sendInternal("set-presence", ["topicName": name, "state": state])
+        }
         lastNumber += 1
-        feeds[topic]?.members.ticket = lastNumber
-        link.ask("presence", ["topicName": name], for: .members(topic: topic, ticket: lastNumber))
+        subscriptions[topic]?.presence.listRequest = lastNumber
+        context.sendInternal("presence", ["topicName": name], for: .memberList(topic: topic, listRequest: lastNumber))
     }
 
-    mutating func answeredMembers(
-        of topic: String, ticket: Int, _ outcome: Result<JSONView?, RoostError>, _ link: inout Link
+    mutating func receivedMemberList(
+        of topic: String, listRequest: Int, _ outcome: Result<JSONView?, RoostError>, _ context: inout MachineContext
     ) {
-        guard feeds[topic]?.members.ticket == ticket else { return }
-        feeds[topic]?.members.ticket = nil
+        guard subscriptions[topic]?.presence.listRequest == listRequest else { return }
+        subscriptions[topic]?.presence.listRequest = nil
         guard case .success(let data?) = outcome, let count = data["count"]?.integer else { return }
         let list = data["members"]?.elements().map(Member.init) ?? []
-        guard let presence = feeds[topic]?.members.replace(list, count: Int(count), former: link.former) else { return }
-        tellAll(topic, .presence(presence), &link)
+        guard
+            let presence = subscriptions[topic]?.presence.replace(
+                list, count: Int(count), previousSessions: context.previousSessions)
+        else { return }
+        deliverToAll(topic, .presence(presence), &context)
     }
 
-    private func tellAll(_ topic: String, _ delivery: Delivery, _ link: inout Link) {
-        for id in feeds[topic]?.followers ?? [] {
-            guard let follower = followers[id], follower.isLive, follower.options.presence else { continue }
-            link.tell(id, delivery)
+    private func deliverToAll(_ topic: String, _ delivery: Delivery, _ context: inout MachineContext) {
+        for id in subscriptions[topic]?.subscribers ?? [] {
+            guard let subscriber = subscribers[id], subscriber.isLive, subscriber.options.presence else { continue }
+            context.deliver(id, delivery)
         }
     }
 }

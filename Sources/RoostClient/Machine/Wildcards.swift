@@ -5,13 +5,13 @@ func isWildcard(_ topic: String) -> Bool { topic.utf8.contains { $0 == UInt8(asc
 public func topicMatches(_ filter: String, _ topic: String) -> Bool {
     if filter == topic { return true }
     guard isWildcard(filter), !topic.hasPrefix("$") || filter.hasPrefix("$") else { return false }
-    let wanted = filter.utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false)
+    let filterLevels = filter.utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false)
     let levels = topic.utf8.split(separator: UInt8(ascii: "/"), omittingEmptySubsequences: false)
-    for (index, level) in wanted.enumerated() {
+    for (index, level) in filterLevels.enumerated() {
         if level.elementsEqual("#".utf8) { return true }
         guard index < levels.count, level.elementsEqual("+".utf8) || level.elementsEqual(levels[index]) else {
             return false
         }
     }
-    return wanted.count == levels.count
+    return filterLevels.count == levels.count
 }

@@ -58,13 +58,13 @@ package enum ConnectFailure: Error, Sendable, CustomStringConvertible {
     /// Converts a TLS library error. The library's messages refer to lines of its source code, so they do not help
     /// users.
     private init(handshake error: BoringSSLError) {
-        let words = "\(error)"
+        let message = "\(error)"
         self =
             switch true {
-            case words.contains("CERTIFICATE_VERIFY_FAILED"): .certificateNotTrusted
-            case words.contains("CERTIFICATE_REQUIRED"), words.contains("PEER_DID_NOT_RETURN"): .certificateRequired
-            case words.contains("WRONG_VERSION_NUMBER"): .handshakeFailed("this address does not speak TLS")
-            case words.contains("PROTOCOL_VERSION"): .handshakeFailed("no common version of TLS")
+            case message.contains("CERTIFICATE_VERIFY_FAILED"): .certificateNotTrusted
+            case message.contains("CERTIFICATE_REQUIRED"), message.contains("PEER_DID_NOT_RETURN"): .certificateRequired
+            case message.contains("WRONG_VERSION_NUMBER"): .handshakeFailed("this address does not speak TLS")
+            case message.contains("PROTOCOL_VERSION"): .handshakeFailed("no common version of TLS")
             default: .handshakeFailed("the TLS handshake failed")
             }
     }
@@ -72,6 +72,6 @@ package enum ConnectFailure: Error, Sendable, CustomStringConvertible {
 
 /// Returns the operating system's message for an error, without its number.
 private func systemMessage(_ code: CInt) -> String {
-    guard let words = strerror(code) else { return "error \(code)" }
-    return String(cString: words)
+    guard let message = strerror(code) else { return "error \(code)" }
+    return String(cString: message)
 }

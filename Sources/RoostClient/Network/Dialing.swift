@@ -22,24 +22,24 @@ package func dial<Value: Sendable>(
     _ wrap: @escaping @Sendable (any Channel) throws -> Value
 ) async throws(ConnectFailure) -> Value {
     do {
-        let security = try authorities.map(clientSecurity)
+        let tlsContext = try authorities.map(makeTLSContext)
         return try await ClientBootstrap(group: group)
             .connectTimeout(connectTimeout)
             .channelOption(.tcpOption(.tcp_nodelay), value: 1)
             .channelInitializer { channel in
                 channel.eventLoop.makeCompletedFuture {
-                    guard let security else { return }
+                    guard let tlsContext else { return }
                     try channel.pipeline.syncOperations.addHandlers(
-                        NIOSSLClientHandler(context: security, serverHostname: serverName(host)),
-                        HandshakeWatch(on: channel.eventLoop))
+                        NIOSSLClientHandler(context: tlsContext, serverHostname: serverName(host)),
+                        HandshakeObserver(on: channel.eventLoop))
                 }
             }
             .connect(host: host, port: Int(port))
             .flatMap { channel in
                 // Runs on the channel's event loop, so that no data can arrive before `wrap` has finished.
-                let agreed =
-                    if security == nil { channel.eventLoop.makeSucceededVoidFuture() } else { handshake(on: channel) }
-                return agreed.flatMapThrowing { try wrap(channel) }.flatMapErrorThrowing { error in
+                let secured =
+                    if tlsContext == nil { channel.eventLoop.makeSucceededVoidFuture() } else { handshake(on: channel) }
+                return secured.flatMapThrowing { try wrap(channel) }.flatMapErrorThrowing { error in
                     channel.close(promise: nil)
                     throw error
                 }
@@ -52,15 +52,15 @@ package func dial<Value: Sendable>(
 
 /// Returns a future for the end of the TLS handshake. Call it on the channel's event loop.
 private func handshake(on channel: any Channel) -> EventLoopFuture<Void> {
-    guard let watch = try? channel.pipeline.syncOperations.handler(type: HandshakeWatch.self) else {
+    guard let observer = try? channel.pipeline.syncOperations.handler(type: HandshakeObserver.self) else {
         return channel.eventLoop.makeFailedFuture(ChannelError.ioOnClosedChannel)
     }
-    return watch.end.futureResult
+    return observer.end.futureResult
 }
 
-/// Waits for the end of the TLS handshake. Nothing is written before that, because the error of a failed write does not
-/// say why the handshake failed.
-private final class HandshakeWatch: ChannelInboundHandler {
+/// Waits for the end of the TLS handshake. The client must not write earlier: if the handshake fails, the write fails
+/// with an error that hides the real cause.
+private final class HandshakeObserver: ChannelInboundHandler {
     typealias InboundIn = ByteBuffer
 
     let end: EventLoopPromise<Void>
@@ -92,7 +92,7 @@ private final class HandshakeWatch: ChannelInboundHandler {
 }
 
 /// Creates a TLS context that trusts these authorities.
-private func clientSecurity(_ authorities: TrustedAuthorities) throws -> NIOSSLContext {
+private func makeTLSContext(_ authorities: TrustedAuthorities) throws -> NIOSSLContext {
     var configuration = TLSConfiguration.makeClientConfiguration()
     if let certificates = try authorities.certificates() { configuration.trustRoots = .certificates(certificates) }
     return try NIOSSLContext(configuration: configuration)
@@ -109,7 +109,7 @@ extension TrustedAuthorities {
     }
 
     /// Checks that the certificates can be read. Use it to report an error before the first connection.
-    package func check() throws(ConnectFailure) { _ = try certificates() }
+    package func validate() throws(ConnectFailure) { _ = try certificates() }
 }
 
 /// Returns the name that the certificate must match, or `nil` if the host is an IP address.

@@ -4,7 +4,7 @@ import NIOCore
 import NIOPosix
 import Synchronization
 
-/// Runs the state machine: passes inputs to it and executes its effects. Everything runs on the event loop of its
+/// Runs the state machine: passes inputs to it and executes its effects. The driver runs on the same event loop as its
 /// connections.
 actor Driver {
     /// A pending call.
@@ -15,7 +15,7 @@ actor Driver {
 
     /// The receivers of a subscription's events.
     struct Reader: Sendable {
-        var mailbox: Mailbox?
+        var inbox: Inbox?
         var presence: AsyncStream<Presence>.Continuation?
         var typing: AsyncStream<[Member]>.Continuation?
         var respond: (@Sendable (IncomingRequest) async throws -> JSONValue?)?
@@ -36,7 +36,7 @@ actor Driver {
     private var machine: Machine
     private var token: Token?
     private var calls: [CallID: Call] = [:]
-    private var readers: [FollowerID: Reader] = [:]
+    private var readers: [SubscriberID: Reader] = [:]
     private var listeners: [Int: @Sendable (Notice) -> Void] = [:]
     private var connection: Connection?
     private var connectionCount = 0
@@ -45,11 +45,12 @@ actor Driver {
     /// Completes when the last message has been written to the socket.
     private var written: EventLoopFuture<Void>?
     private var wakeUp: (deadline: Duration, timer: Scheduled<Void>)?
-    private var pending = CircularBuffer<Effect>()
-    private var isActing = false
+    private var pendingEffects = CircularBuffer<Effect>()
+    private var isRunningEffects = false
 
     init(nodes: [NodeURL], settings: Machine.Settings, token: Token?, authorities: TrustedAuthorities) {
-        // The event loops are executors, so an unowned reference to one stays valid.
+        // The shared event loops live as long as the process, so the unowned reference in `unownedExecutor` stays
+        // valid.
         eventLoop = MultiThreadedEventLoopGroup.singleton.next()
         machine = Machine(nodes: nodes, settings: settings) { Double.random(in: 0..<1) }
         self.token = token
@@ -87,9 +88,9 @@ actor Driver {
         call(onReply: onReply) { .request($0, method: method, attributes: attributes, options) }
     }
 
-    /// Sends an ack or a reply, unless its connection has ended.
-    nonisolated func answer(_ method: String, _ attributes: JSONValue, on connection: Int) async throws {
-        _ = try await call { .answer($0, method: method, attributes: attributes, connection: connection) }.value
+    /// Sends an ack or a reply. Fails if the connection that delivered the message or request has ended.
+    nonisolated func sendAckOrReply(_ method: String, _ attributes: JSONValue, on connection: Int) async throws {
+        _ = try await call { .ackOrReply($0, method: method, attributes: attributes, connection: connection) }.value
     }
 
     /// Drops a call whose task was cancelled.
@@ -99,18 +100,18 @@ actor Driver {
         step(.cancel(id))
     }
 
-    func add(_ reader: Reader, for id: FollowerID) { readers[id] = reader }
+    func add(_ reader: Reader, for id: SubscriberID) { readers[id] = reader }
 
     /// Whether a subscription is still active.
-    func hasReader(for id: FollowerID) -> Bool { readers[id] != nil }
+    func hasReader(for id: SubscriberID) -> Bool { readers[id] != nil }
 
     /// Ends a subscription that failed to start or no longer has a reader.
-    func remove(_ id: FollowerID) {
+    func remove(_ id: SubscriberID) {
         step(.unsubscribe(id))
         readers[id] = nil
     }
 
-    func use(_ token: Token?) {
+    func setToken(_ token: Token?) {
         self.token = token
         let isProvider = if case .provider = token { true } else { false }
         step(.canRenewToken(isProvider))
@@ -142,11 +143,11 @@ actor Driver {
     /// Passes an input to the machine and executes the effects. Nested calls only enqueue their effects.
     func step(_ input: Machine.Input? = nil) {
         let now = Duration.nanoseconds((NIODeadline.now() - start).nanoseconds)
-        pending.append(contentsOf: machine.step(at: now, input))
-        guard !isActing else { return }
-        isActing = true
-        while let effect = pending.popFirst() { perform(effect) }
-        isActing = false
+        pendingEffects.append(contentsOf: machine.step(at: now, input))
+        guard !isRunningEffects else { return }
+        isRunningEffects = true
+        while let effect = pendingEffects.popFirst() { runEffect(effect) }
+        isRunningEffects = false
         connection?.handler?.flush()
         setTimer(at: now)
     }
@@ -171,12 +172,12 @@ actor Driver {
         step()
     }
 
-    private func perform(_ effect: Effect) {
+    private func runEffect(_ effect: Effect) {
         switch effect {
         case .connect(let url): connect(url)
         case .disconnect:
             connection?.dialing?.cancel()
-            connection?.handler?.leave()
+            connection?.handler?.close()
             connection = nil
         case .send(let text):
             guard let handler = connection?.handler else { return }
@@ -184,40 +185,40 @@ actor Driver {
             handler.write(text, promise: promise)
             written = promise.futureResult
         case .renewToken: renewToken()
-        case .settle(let id, let outcome):
+        case .completeCall(let id, let outcome):
             switch outcome {
             case .success(let value): calls.removeValue(forKey: id)?.outcome.succeed(value)
             case .failure(let error): calls.removeValue(forKey: id)?.outcome.fail(error)
             }
         case .reply(let id, let frame): calls[id]?.onReply?(frame)
-        case .tell(let id, let delivery): tell(id, delivery)
+        case .deliver(let id, let delivery): deliver(id, delivery)
         case .respond(let id, let frame, let connection): respond(id, frame, on: connection)
-        case .notify(let notice): for listener in listeners.values { listener(notice) }
+        case .emit(let notice): for listener in listeners.values { listener(notice) }
         }
     }
 
-    private func tell(_ id: FollowerID, _ delivery: Delivery) {
+    private func deliver(_ id: SubscriberID, _ delivery: Delivery) {
         guard let reader = readers[id] else { return }
         switch delivery {
         case .event(let event):
-            if reader.mailbox?.put(event) == true, event.acknowledgementID == nil { step(.pause(id)) }
-        case .gap(let gap): if reader.mailbox?.put(gap) == true { step(.pause(id)) }
-        case .moved(let movement): if reader.mailbox?.put(movement) == true { step(.pause(id)) }
-        case .resumed(let isRecovered, let missed): reader.mailbox?.resumed(isRecovered: isRecovered, missed: missed)
+            if reader.inbox?.put(event) == true, event.acknowledgementID == nil { step(.pause(id)) }
+        case .gap(let gap): if reader.inbox?.put(gap) == true { step(.pause(id)) }
+        case .cursorUpdated(let update): if reader.inbox?.put(update) == true { step(.pause(id)) }
+        case .resumed(let isRecovered, let missed): reader.inbox?.resumed(isRecovered: isRecovered, missed: missed)
         case .presence(let presence): reader.presence?.yield(presence)
         case .typing(let members): reader.typing?.yield(members)
         case .ended(let error):
             readers[id] = nil
-            reader.mailbox?.end(error)
+            reader.inbox?.end(error)
             reader.presence?.finish()
             reader.typing?.finish()
-            if reader.respond != nil, let error { report(error) }
+            if reader.respond != nil, let error { reportError(error) }
         }
     }
 
-    private func report(_ error: RoostError) { for listener in listeners.values { listener(.error(error)) } }
+    private func reportError(_ error: RoostError) { for listener in listeners.values { listener(.error(error)) } }
 
-    private func respond(_ id: FollowerID, _ frame: JSONView, on connection: Int) {
+    private func respond(_ id: SubscriberID, _ frame: JSONView, on connection: Int) {
         guard let answer = readers[id]?.respond, let address = frame["replyTo"] else { return }
         let request = IncomingRequest(
             frame: JSONValue(frame), address: JSONValue(address), connection: connection, driver: self)
@@ -227,13 +228,13 @@ actor Driver {
                 do {
                     last = try await answer(request)
                 } catch {
-                    let reason = describe(error)
-                    report(RoostError(.responderFailed, reason))
+                    let reason = errorMessage(error)
+                    reportError(RoostError(.responderFailed, reason))
                     return try await request.fail(reason)
                 }
                 try await request.send(last, isLast: true)  // ends the request even if there is no reply
             } catch {
-                if let error = error as? RoostError { report(error) }
+                if let error = error as? RoostError { reportError(error) }
             }
         }
     }
@@ -269,7 +270,7 @@ actor Driver {
         let closed = try await dial(
             host: url.host, port: url.port, trusting: url.isSecure ? authorities : nil, on: eventLoop
         ) { channel in
-            try self.assumeIsolated { driver in try driver.use(channel, url, token, as: number) }
+            try self.assumeIsolated { driver in try driver.addHandler(to: channel, url, token, as: number) }
             return channel.closeFuture
         }
         openConnections[number] = closed
@@ -277,18 +278,18 @@ actor Driver {
     }
 
     /// Adds the WebSocket handler to a channel, unless the client has already abandoned this connection.
-    private func use(_ channel: any Channel, _ url: NodeURL, _ token: String?, as number: Int) throws {
+    private func addHandler(to channel: any Channel, _ url: NodeURL, _ token: String?, as number: Int) throws {
         guard connection?.number == number else { throw ChannelError.ioOnClosedChannel }
-        let handler = try WebSocketHandler(url) { [weak self] occasion in
-            self?.assumeIsolated { $0.learn(occasion, token, from: number) }
+        let handler = try WebSocketHandler(url) { [weak self] socketEvent in
+            self?.assumeIsolated { $0.forward(socketEvent, token, from: number) }
         }
         connection?.handler = handler
         try channel.pipeline.syncOperations.addHandler(handler)
     }
 
-    private func learn(_ occasion: WebSocketHandler.Occasion, _ token: String?, from number: Int) {
+    private func forward(_ socketEvent: WebSocketHandler.SocketEvent, _ token: String?, from number: Int) {
         guard connection?.number == number else { return }
-        switch occasion {
+        switch socketEvent {
         // A fixed token may have been replaced while the socket was opening.
         case .opened: step(.opened(token: self.token?.fixed ?? token))
         case .received(let text): step(.received(text))
@@ -303,7 +304,7 @@ actor Driver {
         do {
             fetched = try await fetch()
         } catch {
-            throw RoostError(.authFailed, "The token function failed: \(describe(error))")
+            throw RoostError(.authFailed, "The token function failed: \(errorMessage(error))")
         }
         guard !fetched.isEmpty else { throw RoostError(.authFailed, "The token function returned an empty string.") }
         return fetched
@@ -314,17 +315,17 @@ actor Driver {
             do throws(RoostError) {
                 step(.authenticate(try await fetchToken()))
             } catch {
-                report(error)
+                reportError(error)
             }
         }
     }
 
     /// Returns a future that completes when every pending write to the socket has succeeded or failed.
-    fileprivate func allWritten() -> EventLoopFuture<Void> { written ?? eventLoop.makeSucceededVoidFuture() }
+    fileprivate func flushed() -> EventLoopFuture<Void> { written ?? eventLoop.makeSucceededVoidFuture() }
 }
 
 /// Returns a readable message for an error thrown by a responder or a token provider.
-private func describe(_ error: any Error) -> String {
+private func errorMessage(_ error: any Error) -> String {
     switch error {
     case let error as RoostError: error.message
     case let error as any LocalizedError: error.errorDescription ?? "\(error)"
@@ -354,6 +355,6 @@ struct PendingCall: Sendable {
     func sent() async throws {
         _ = try await value
         // A disconnect is not an error here, because unacknowledged messages may be lost anyway.
-        _ = try? await driver.allWritten().get()
+        _ = try? await driver.flushed().get()
     }
 }

@@ -6,8 +6,8 @@ final class WebSocketHandler: ChannelInboundHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundOut = ByteBuffer
 
-    /// A connection event. Reported on the channel's event loop, until ``leave()`` is called.
-    enum Occasion {
+    /// A connection event. Reported on the channel's event loop, until ``close()`` is called.
+    enum SocketEvent {
         case opened
         case received([UInt8])
         case closed(code: Int, reason: String)
@@ -16,21 +16,21 @@ final class WebSocketHandler: ChannelInboundHandler {
     /// The size limit of a message from a node: 64 MiB, which is larger than any response.
     private static let messageLimit = 64 << 20
     /// How long the client waits for the node's close frame.
-    private static let closeLimit = TimeAmount.seconds(1)
+    private static let closeTimeout = TimeAmount.seconds(1)
 
     private let handshake: ClientHandshake
-    private let tell: (Occasion) -> Void
+    private let onEvent: (SocketEvent) -> Void
     private var context: ChannelHandlerContext?
     /// The bytes of the handshake's response; `nil` when the handshake is complete.
-    private var answer: [UInt8]? = []
+    private var handshakeResponse: [UInt8]? = []
     private var assembler = MessageAssembler(role: .client, messageLimit: messageLimit)
-    private var isLeft = false
+    private var isClosing = false
 
-    init(_ url: NodeURL, _ tell: @escaping (Occasion) -> Void) throws(ClientHandshake.Failure) {
+    init(_ url: NodeURL, _ onEvent: @escaping (SocketEvent) -> Void) throws(ClientHandshake.Failure) {
         handshake = try ClientHandshake(
             host: url.authority, target: url.target,
             nonce: (.random(in: 0...UInt64.max), .random(in: 0...UInt64.max)))
-        self.tell = tell
+        self.onEvent = onEvent
     }
 
     func handlerAdded(context: ChannelHandlerContext) {
@@ -42,44 +42,44 @@ final class WebSocketHandler: ChannelInboundHandler {
 
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
         let buffer = unwrapInboundIn(data)
-        guard answer != nil else {
+        guard handshakeResponse != nil else {
             return buffer.withUnsafeReadableBytes { receive($0, context) }
         }
-        answer?.append(contentsOf: buffer.readableBytesView)
-        agree(context)
+        handshakeResponse?.append(contentsOf: buffer.readableBytesView)
+        completeHandshake(context)
     }
 
-    func channelInactive(context: ChannelHandlerContext) { end(1006, "the connection ended") }
+    func channelInactive(context: ChannelHandlerContext) { reportClose(1006, "the connection ended") }
 
     func errorCaught(context: ChannelHandlerContext, error: any Error) {
-        end(1006, "\(ConnectFailure(error))")
+        reportClose(1006, "\(ConnectFailure(error))")
         context.close(promise: nil)
     }
 
     /// Processes the handshake's response, and the frames that arrived with it.
-    private func agree(_ context: ChannelHandlerContext) {
-        guard let bytes = answer else { return }
+    private func completeHandshake(_ context: ChannelHandlerContext) {
+        guard let bytes = handshakeResponse else { return }
         do throws(ClientHandshake.Failure) {
-            let agreement = try bytes.withUnsafeBufferPointer { (bytes) throws(ClientHandshake.Failure) in
+            let upgrade = try bytes.withUnsafeBufferPointer { (bytes) throws(ClientHandshake.Failure) in
                 try handshake.verify(UnsafeRawBufferPointer(bytes))
             }
-            guard let agreement else { return }
-            answer = nil
-            tell(.opened)
-            bytes.withUnsafeBytes { receive(.init(rebasing: $0[agreement.consumed...]), context) }
+            guard let upgrade else { return }
+            handshakeResponse = nil
+            onEvent(.opened)
+            bytes.withUnsafeBytes { receive(.init(rebasing: $0[upgrade.consumed...]), context) }
         } catch {
             // A node that is full or shutting down says when to reconnect, in seconds.
             if case .refused(503) = error, let seconds = retryAfter(bytes) {
-                end(1013, "\(seconds)000")
+                reportClose(1013, "\(seconds)000")
             } else {
-                end(1006, "\(error)")
+                reportClose(1006, "\(error)")
             }
             context.close(promise: nil)
         }
     }
 
-    private func retryAfter(_ answer: [UInt8]) -> Int? {
-        for line in String(decoding: answer, as: UTF8.self).split(whereSeparator: \.isNewline) {
+    private func retryAfter(_ handshakeResponse: [UInt8]) -> Int? {
+        for line in String(decoding: handshakeResponse, as: UTF8.self).split(whereSeparator: \.isNewline) {
             let parts = line.split(separator: ":", maxSplits: 1)
             guard parts.count == 2, parts[0].lowercased() == "retry-after" else { continue }
             return Int(parts[1].drop { $0 == " " }.prefix(6))
@@ -97,25 +97,25 @@ final class WebSocketHandler: ChannelInboundHandler {
         }
         for event in events {
             switch event {
-            case .close where isLeft: context.close(promise: nil)
-            case _ where isLeft: break
-            case .text(let text): tell(.received(text))
+            case .close where isClosing: context.close(promise: nil)
+            case _ where isClosing: break
+            case .text(let text): onEvent(.received(text))
             case .binary, .pong: break
             case .ping(let payload):
                 var frame: [UInt8] = []
                 FrameEncoder.pong(payload, mask: mask, into: &frame)
                 context.writeAndFlush(wrapOutboundOut(ByteBuffer(bytes: frame)), promise: nil)
             case .close(let code, let reason):
-                end(Int((code ?? .noStatus).rawValue), reason)
-                answerClose(context)
+                reportClose(Int((code ?? .noStatus).rawValue), reason)
+                echoClose(context)
             }
         }
         guard let violation else { return }
-        end(1006, "the node broke the protocol: \(violation.reason)")
+        reportClose(1006, "the node broke the protocol: \(violation.reason)")
         context.close(promise: nil)
     }
 
-    private func answerClose(_ context: ChannelHandlerContext) {
+    private func echoClose(_ context: ChannelHandlerContext) {
         var frame: [UInt8] = []
         FrameEncoder.close(.normal, mask: mask, into: &frame)
         let channel = context.channel
@@ -125,10 +125,10 @@ final class WebSocketHandler: ChannelInboundHandler {
     }
 
     /// Reports the end of the connection, once.
-    private func end(_ code: Int, _ reason: String) {
-        guard !isLeft else { return }
-        isLeft = true
-        tell(.closed(code: code, reason: reason))
+    private func reportClose(_ code: Int, _ reason: String) {
+        guard !isClosing else { return }
+        isClosing = true
+        onEvent(.closed(code: code, reason: reason))
     }
 
     /// Writes a message. Call ``flush()`` to send it.
@@ -146,16 +146,16 @@ final class WebSocketHandler: ChannelInboundHandler {
     func flush() { context?.flush() }
 
     /// Closes the connection after everything has been sent. No more events are reported.
-    func leave() {
-        guard let context, !isLeft else { return }
-        isLeft = true
+    func close() {
+        guard let context, !isClosing else { return }
+        isClosing = true
         let channel = context.channel
-        guard answer == nil else { return channel.close(promise: nil) }
+        guard handshakeResponse == nil else { return channel.close(promise: nil) }
         var frame: [UInt8] = []
         FrameEncoder.close(.normal, mask: mask, into: &frame)
         context.writeAndFlush(wrapOutboundOut(ByteBuffer(bytes: frame)), promise: nil)
         // The node's close frame shows that it has read everything.
-        let timeout = channel.eventLoop.scheduleTask(in: Self.closeLimit) { channel.close(promise: nil) }
+        let timeout = channel.eventLoop.scheduleTask(in: Self.closeTimeout) { channel.close(promise: nil) }
         channel.closeFuture.whenComplete { _ in timeout.cancel() }
     }
 

@@ -94,7 +94,7 @@ public struct Member: Sendable, Equatable {
     }
 }
 
-/// The members of a topic, and the changes since the last event.
+/// The members of a topic, and the changes since the previous update.
 public struct Presence: Sendable, Equatable {
     /// All members, in the order in which they joined. Empty if there are more than 200.
     public var members: [Member]
@@ -166,6 +166,6 @@ public enum Notice: Sendable {
     /// The token expires in 30 seconds, at the given time. If there is a token provider, the client calls it
     /// automatically.
     case expiring(Date)
-    /// An error that belongs to no call.
+    /// A background error: an error that was not caused by a particular call.
     case error(RoostError)
 }

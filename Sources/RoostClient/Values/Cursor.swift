@@ -12,7 +12,7 @@ public struct Cursor: Sendable, Equatable, Codable, LosslessStringConvertible {
         if let value = try? JSONValue(parsing: description), value.view.kind == .object || value.string != nil {
             self.value = value
         } else if !description.isEmpty, description.utf8.allSatisfy({ $0 > 0x20 && $0 != UInt8(ascii: "\"") }) {
-            value = JSONValue(stringLiteral: description)  // the short form of REST and server-sent events
+            value = JSONValue(stringLiteral: description)  // the short form that REST and server-sent events use
         } else {
             return nil
         }
@@ -63,43 +63,45 @@ public struct Start: Sendable, Equatable {
 package typealias Offsets = [String: UInt64]
 
 extension Offsets {
-    /// A special offset that marks a partition as fully read. It also covers the partitions from all earlier runs of
-    /// the same node.
+    /// A special offset that marks a partition as fully read. A node starts a new partition after each restart. This
+    /// offset also marks all older partitions of the same node as fully read.
     static let complete: UInt64 = 9_007_199_254_740_991
 
     /// Returns the last read offset of a partition, or 0 if there is none.
     func offset(of partition: String) -> UInt64 {
         if let offset = self[partition] { return offset }
-        return contains { $0.value == Self.complete && Self.isWithin(partition, $0.key) } ? Self.complete : 0
+        return contains { $0.value == Self.complete && Self.isCoveredBy(partition, $0.key) } ? Self.complete : 0
     }
 
-    /// Advances to another position. Never moves back.
+    /// Advances to another cursor. Never moves back.
     ///
-    /// When a partition is marked complete, the entries from earlier runs of the same node are removed. This keeps
-    /// cursors small even if nodes restart often.
+    /// When a partition is marked as complete, the entries for the node's older partitions are removed. The cursor
+    /// therefore stays small, even if nodes restart often.
     mutating func advance(to cursor: Offsets) {
         for (partition, offset) in cursor where offset > self.offset(of: partition) {
-            if offset == Self.complete { self = filter { !Self.isWithin($0.key, partition) } }
+            if offset == Self.complete { self = filter { !Self.isCoveredBy($0.key, partition) } }
             self[partition] = offset
         }
     }
 
-    /// Whether marking `last` as complete also covers `partition`. It does if both have the same node and generation,
-    /// and `partition` is from the same or an earlier run.
-    private static func isWithin(_ partition: String, _ last: String) -> Bool {
+    /// Whether a `complete` offset for `last` also applies to `partition`. It applies if the same node wrote both
+    /// partitions for the same topic generation, and `partition` is not newer than `last`. A topic gets a new
+    /// generation when it is deleted and created again.
+    private static func isCoveredBy(_ partition: String, _ last: String) -> Bool {
         if partition == last { return true }
-        guard partition.dropFirst(originLength) == last.dropFirst(originLength),
-            let own = origin(partition), let limit = origin(last)
+        guard partition.dropFirst(prefixLength) == last.dropFirst(prefixLength),
+            let partitionPrefix = decodePrefix(partition), let lastPrefix = decodePrefix(last)
         else { return false }
-        return own.prefix(8) == limit.prefix(8) && !limit.suffix(8).lexicographicallyPrecedes(own.suffix(8))
+        return partitionPrefix.prefix(8) == lastPrefix.prefix(8)
+            && !lastPrefix.suffix(8).lexicographicallyPrecedes(partitionPrefix.suffix(8))
     }
 
-    /// The length of the node id and epoch at the start of a partition's name, in characters.
-    private static let originLength = 22
+    /// The length of the prefix of a partition name, in characters. The prefix is the node id and the epoch, in base64.
+    private static let prefixLength = 22
 
-    /// Decodes the node id and epoch, 8 bytes each.
-    private static func origin(_ partition: String) -> Data? {
-        let text = String(partition.prefix(originLength)).replacing("-", with: "+").replacing("_", with: "/")
+    /// Decodes the node id and the epoch, 8 bytes each. The epoch increases with each restart of the node.
+    private static func decodePrefix(_ partition: String) -> Data? {
+        let text = String(partition.prefix(prefixLength)).replacing("-", with: "+").replacing("_", with: "/")
         guard let bytes = Data(base64Encoded: text + "=="), bytes.count == 16 else { return nil }
         return bytes
     }

@@ -8,7 +8,8 @@ import JSON
 public struct JSONValue: Sendable, Codable, CustomStringConvertible {
     package let view: JSONView
 
-    /// The maximum depth of a value. It leaves room for the enclosing message within the node's depth limit.
+    /// The maximum nesting depth of a value. A node accepts 64 levels, and the request around the value uses two of
+    /// them.
     static let depthLimit = 62
 
     package init(_ view: JSONView) { self.view = view }

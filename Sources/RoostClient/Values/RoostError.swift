@@ -13,8 +13,8 @@ public struct RoostError: Error, Equatable, Sendable, CustomStringConvertible {
 
         public var description: String { rawValue }
 
-        /// Either the connection closed before the response and the call cannot be retried, or the client was
-        /// disconnected too many times during the call.
+        /// The connection closed before the response arrived. The client does not resend this kind of call, or has
+        /// already resent it too often.
         public static let disconnected: Code = "DISCONNECTED"
         /// There was no response in time. The call may have been executed.
         public static let timeout: Code = "TIMEOUT"
@@ -50,8 +50,8 @@ public struct RoostError: Error, Equatable, Sendable, CustomStringConvertible {
     public let code: Code
     /// The human-readable error message.
     public let message: String
-    /// The id of the message that could not be published. If you publish it again with this id, subscribers receive it
-    /// once.
+    /// The id of the message that could not be published. To avoid a duplicate, use this id when you publish the
+    /// message again.
     public var messageID: String?
 
     /// Creates an error, for example in tests.

@@ -54,7 +54,7 @@ private func makeClient(_ addresses: [ServerAddress], token: String?) throws(Com
     if let secure = addresses.first(where: \.isSecure) {
         options.trustedAuthorities = secure.authorities
         do throws(ConnectFailure) {
-            try secure.authorities.check()
+            try secure.authorities.validate()
         } catch {
             throw CommandFailure(error, at: secure)
         }

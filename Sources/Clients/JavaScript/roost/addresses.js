@@ -1,7 +1,7 @@
 import { invalid } from "./error.js";
 
 /** Returns the URL of a node's WebSocket endpoint. Replaces `http` with `ws`, and appends `/live` to the path. */
-export function addressOf(text) {
+export function endpointUrl(text) {
   try {
     const url = new URL(/:\/\//.test(text) ? text : `ws://${text}`);
     url.protocol = url.protocol.replace("http", "ws");
@@ -11,7 +11,7 @@ export function addressOf(text) {
   throw invalid(`"${text}" is not an address such as ws://localhost:6336.`);
 }
 
-/** Hosts that only this machine can reach, and hosts that only a private network can reach (RFC 1918, RFC 4193). */
+/** Two patterns: loopback addresses, and private network addresses (RFC 1918, RFC 4193). */
 const SCOPES = [
   /^(localhost$|127\.|\[::1\])/,
   /^(10\.|192\.168\.|169\.254\.|172\.(1[6-9]|2\d|3[01])\.|\[f[cde])/,
@@ -19,10 +19,13 @@ const SCOPES = [
 const scopeOf = (host) => SCOPES.findIndex((scope) => scope.test(host));
 
 /**
- * Returns the URLs of a cluster's members that a client of `url` can probably reach. If `url` has a public address,
- * private addresses are left out. If `url` has a path, the client is behind a proxy, so the result is empty.
+ * Returns the URLs of the cluster's nodes that this client can probably reach. `url` is the address of the current
+ * node.
+ *
+ * - If `url` is a public address, private addresses are left out.
+ * - If the path of `url` is not `/live`, the client is behind a proxy, and the result is empty.
  */
-export function membersFrom(members, url) {
+export function memberUrls(members, url) {
   const { protocol, host, hostname, pathname } = new URL(url);
   if (pathname !== "/live") return [];
   const urls = members.flatMap(({ state, listen, tlsListen }) => {

@@ -16,5 +16,5 @@ export const subscriptionEnded = () => new RoostError("CLOSED", "The subscriptio
 /** The error for a wrong argument. */
 export const invalid = (message) => new RoostError("INVALID_MESSAGE", message);
 
-/** The error for a call that a lost connection has interrupted. */
-export const endedBefore = (what) => new RoostError("DISCONNECTED", `Disconnected before the ${what}.`);
+/** The error for a call that was interrupted by a disconnect. */
+export const disconnectedBefore = (what) => new RoostError("DISCONNECTED", `Disconnected before the ${what}.`);

@@ -1,111 +1,132 @@
 import { invalid } from "./error.js";
-import { WINDOW, DEPTH, SUSPECT, GUILTY } from "./limits.js";
+import { MAX_IN_FLIGHT, MAX_DEPTH, ISOLATE_AFTER_ATTEMPTS, MAX_ATTEMPTS } from "./limits.js";
 
-/** Close codes for client errors: a protocol violation, or a message with a bad type, encoding or size. */
-const BLAME = [1002, 1003, 1007, 1009];
+/** Close codes that report a client error: a protocol violation, or a frame with an invalid type, encoding or size. */
+const CLIENT_ERROR_CODES = [1002, 1003, 1007, 1009];
 
-/** Whether too many connections have ended while the request was in flight. */
-export const isGuilty = (strikes) => strikes >= GUILTY;
+/** Whether a request has failed so often that the client gives up on it. */
+export const hasNoAttemptsLeft = (failedAttempts) => failedAttempts >= MAX_ATTEMPTS;
+
+/** Whether the request must be the only request in flight. */
+const isIsolated = (request) => request.failedAttempts >= ISOLATE_AFTER_ATTEMPTS;
 
 /**
- * The requests that wait to be sent or answered, in the order of the calls.
+ * The queued and in-flight requests, in call order.
  *
- * A single bad request could make every node close the connection, and block all other requests. To find it, every
- * request that is in flight when a connection ends gets a strike. If the close code blames the client, all of them
- * become suspects at once. Suspects are sent one at a time. So the bad request fails after a few connections, and the
- * others continue.
+ * One bad request could make every node close the connection. If the client kept resending it, no other request would
+ * succeed. The client finds the bad request as follows:
+ *
+ * 1. When a connection drops, each request in flight counts one failed attempt.
+ * 2. After `ISOLATE_AFTER_ATTEMPTS` failed attempts, a request is sent alone. From then on, only the bad request keeps
+ *    failing.
+ * 3. After `MAX_ATTEMPTS` failed attempts, the client gives up on the request.
+ *
+ * A close code that reports a client error shortens this search. All requests in flight go straight to step 2. A
+ * request that was already sent alone goes straight to step 3.
  */
 export function createOutbox() {
   let queued = [];
-  const sent = new Map(); // id → request
-  let counter = 0;
-  const inFlight = () => [...sent.values()];
+  const inFlight = new Map(); // id → request
+  let lastId = 0;
+  const inFlightList = () => [...inFlight.values()];
 
-  const answered = (id, error, data) => {
-    const request = sent.get(id);
-    if (sent.delete(id)) request.done(error, data);
+  /** Removes and returns the in-flight request with this id. */
+  const removeInFlight = (id) => {
+    const request = inFlight.get(id);
+    inFlight.delete(id);
+    return request;
   };
 
   /** Removes and returns the requests that match a condition. */
   const remove = (condition) => {
-    const removed = new Set([...inFlight(), ...queued].filter(condition));
-    for (const { id } of removed) sent.delete(id);
+    const removed = new Set([...inFlightList(), ...queued].filter(condition));
+    for (const { id } of removed) inFlight.delete(id);
     queued = queued.filter((each) => !removed.has(each));
     return removed;
   };
 
   return {
     remove,
+    removeInFlight,
 
     get size() {
-      return queued.length + sent.size;
+      return queued.length + inFlight.size;
     },
 
     /**
-     * Adds a request: `{method, attributes, once, silent, isOwn, deadline, strikes, done}`. A request with `once` is
-     * never sent a second time. A request with `isOwn` is from the client itself, and ends with the connection. A
-     * request with `silent` gets no response.
+     * Adds a request: `{method, attributes, deadline, failedAttempts, done}`. It may also have these flags:
+     *
+     * - `once`: the request is never resent.
+     * - `isInternal`: the request is valid only on the current connection, and fails when that connection closes.
+     * - `isFireAndForget`: the node sends no response.
      */
     add(request) {
-      const { method, attributes, silent } = request;
-      const id = silent ? undefined : `${(counter += 1)}`;
+      const { method, attributes, isFireAndForget } = request;
+      const id = isFireAndForget ? undefined : `${(lastId += 1)}`;
       try {
-        queued.push({ strikes: 0, isOwn: false, ...request, id, text: encode({ id, method, attributes }) });
+        queued.push({ failedAttempts: 0, isInternal: false, ...request, id, text: encode({ id, method, attributes }) });
       } catch (error) {
         request.done(error);
       }
     },
 
-    /** Moves the client's own requests to the front. */
-    preferOwn() {
-      queued.sort((a, b) => b.isOwn - a.isOwn);
+    /** Moves the internal requests to the front of the queue. */
+    prioritizeInternal() {
+      queued.sort((a, b) => b.isInternal - a.isInternal);
     },
 
     /** Removes and returns the next request, or returns undefined if none may be sent now. */
-    next() {
+    dequeue() {
       const [request] = queued;
-      const [flying] = sent.values();
-      if (!request || sent.size >= WINDOW) return undefined;
-      if (flying && Math.max(flying.strikes, request.strikes) >= SUSPECT) return undefined;
+      const [oldest] = inFlight.values();
+      if (!request || inFlight.size >= MAX_IN_FLIGHT) return undefined;
+      if (oldest && (isIsolated(oldest) || isIsolated(request))) return undefined;
       queued.shift();
-      if (request.id) sent.set(request.id, request);
+      if (request.id) inFlight.set(request.id, request);
       return request;
     },
 
-    /** Returns the request in flight that a response belongs to. */
-    inFlight: (id) => sent.get(id),
+    /** Returns the in-flight request with this id. */
+    getInFlight: (id) => inFlight.get(id),
 
-    answered,
-
-    /** Handles a `pong`. It has no id, and belongs to the oldest ping. */
-    pong: () => answered(inFlight().find((each) => each.method === "ping")?.id),
+    /** Removes and returns the oldest in-flight ping. Pings are matched by order, because a `pong` has no id. */
+    removeOldestPing: () => removeInFlight(inFlightList().find((each) => each.method === "ping")?.id),
 
     /**
-     * Handles the end of a connection. Requests that may be sent again return to the front of the queue, in order. The
-     * others are returned. If the end was expected, there are no strikes.
+     * Handles a disconnect. Moves the in-flight requests that can be resent to the front of the queue, in order.
+     * Removes and returns the requests that must fail. An expected disconnect does not count as a failed attempt.
      */
-    disconnected(code, isExpected) {
-      const flying = inFlight();
-      for (const request of flying) {
-        const isAlone = flying.length === 1 && request.strikes >= SUSPECT;
-        if (BLAME.includes(code)) request.strikes = isAlone ? GUILTY : Math.max(SUSPECT, request.strikes);
-        else if (!isExpected) request.strikes += 1;
+    requeueInFlight(code, isExpected) {
+      const interrupted = inFlightList();
+      for (const request of interrupted) {
+        if (!CLIENT_ERROR_CODES.includes(code)) request.failedAttempts += isExpected ? 0 : 1;
+        else if (!isIsolated(request)) request.failedAttempts = ISOLATE_AFTER_ATTEMPTS;
+        else if (interrupted.length === 1) request.failedAttempts = MAX_ATTEMPTS;
       }
-      const over = remove((each) => isGuilty(each.strikes) || each.isOwn || (each.once && flying.includes(each)));
-      queued.unshift(...inFlight());
-      sent.clear();
-      return over;
+      const failed = remove(
+        (each) =>
+          hasNoAttemptsLeft(each.failedAttempts) || each.isInternal || (each.once && interrupted.includes(each)),
+      );
+      queued.unshift(...inFlightList());
+      inFlight.clear();
+      return failed;
     },
   };
 }
 
-/** Encodes a request. Throws if a node could not parse it, because the node's error would have no request id. */
+/**
+ * Encodes a request. Throws if a node could not parse the request. The client must check this itself, because a node's
+ * parse error does not say which request caused it.
+ */
 function encode(frame) {
   try {
     const text = JSON.stringify(frame);
-    // JSON.stringify writes only lone surrogates in this form. After an escaped backslash, "ud800" is normal text.
+    // JSON.stringify escapes a surrogate only if it is unpaired, so search for such an escape. The pattern skips
+    // escaped backslashes, because "ud800" after an escaped backslash is normal text.
     if (/(^|[^\\])(\\\\)*\\ud[89a-f]/.test(text)) throw Error("A string has a lone surrogate.");
-    if (text.length > DEPTH && !nestsWithin(frame, DEPTH)) throw Error(`Nested over ${DEPTH - 2} levels deep.`);
+    if (text.length > MAX_DEPTH && !nestsWithin(frame, MAX_DEPTH)) {
+      throw Error(`Nested over ${MAX_DEPTH - 2} levels deep.`);
+    }
     return text;
   } catch ({ message }) {
     throw invalid(message);

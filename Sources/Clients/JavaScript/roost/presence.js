@@ -1,11 +1,11 @@
-/** Tracks a topic's members and who is typing. `isFormer` identifies this client's previous connections. */
-export function createPresence(isFormer) {
-  let present = new Map(); // connection → {user, node, connection, state}
+/** Tracks a topic's members and who is typing. Hides this client's `previousSessions` in the member list. */
+export function createPresenceTracker(previousSessions) {
+  let byConnection = new Map(); // connection → {user, node, connection, state}
   let total = 0;
 
-  const update = (next, count) => {
-    const before = present;
-    present = next;
+  const setMembers = (next, count) => {
+    const before = byConnection;
+    byConnection = next;
     total = count;
     const members = [...next.values()];
     const stateOf = (each) => JSON.stringify(each.state);
@@ -20,29 +20,34 @@ export function createPresence(isFormer) {
 
   return {
     typists: new Map(),
-    // Two properties are set later. `state` is the state that this client has set. `asked` identifies the request for
-    // the list that is in flight. Changes that arrive before the response are ignored, because the list includes them.
+    // subscriptions.js sets two more properties:
+    // - `state`: this client's presence state.
+    // - `listRequest`: identifies the in-flight request for the member list. Updates that arrive before the response
+    //   are ignored, because the list in the response includes them.
 
     /** Whether only the number of members is known, because there are too many. */
-    isCrowd: () => total > present.size,
+    isCountOnly: () => total > byConnection.size,
 
-    /** Replaces the list with the node's, and returns the changes. Large topics have only a count. */
+    /**
+     * Replaces the member list with the list from the node, and returns the changes. For a topic with many members, the
+     * node sends only their number.
+     */
     replace({ members, count }) {
-      const others = members?.filter((each) => !isFormer(each.connection));
-      return update(new Map(others?.map((each) => [each.connection, each])), others?.length ?? count);
+      const others = members?.filter((each) => !previousSessions.has(each.connection));
+      return setMembers(new Map(others?.map((each) => [each.connection, each])), others?.length ?? count);
     },
 
-    /** Applies a change to one member. Returns the change, or undefined if it was already known. */
-    told({ event, data }) {
+    /** Applies one presence update. Returns the changes, or undefined if the update is ignored. */
+    update({ event, data }) {
       const { connection, members: count } = data;
       if (event === "count") {
-        present.clear(); // nobody has left, but the node now sends only the count
-        return update(present, count);
+        byConnection.clear(); // so that the members are not reported as having left
+        return setMembers(byConnection, count);
       }
-      const next = new Map(present);
-      if (event === "leave" ? !next.delete(connection) : isFormer(connection)) return undefined;
+      const next = new Map(byConnection);
+      if (event === "leave" ? !next.delete(connection) : previousSessions.has(connection)) return undefined;
       if (event !== "leave") next.set(connection, data);
-      return update(next, next.size);
+      return setMembers(next, next.size);
     },
   };
 }

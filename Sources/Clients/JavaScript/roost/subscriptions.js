@@ -1,283 +1,319 @@
 import { RoostError, invalid } from "./error.js";
-import { isEqual, isWildcard, offsetIn, topicMatches } from "./follower.js";
-import { RESUME_ATTEMPTS } from "./limits.js";
-import { isGuilty } from "./outbox.js";
-import { createPresence } from "./presence.js";
+import { MAX_RESUME_ATTEMPTS } from "./limits.js";
+import { hasNoAttemptsLeft } from "./outbox.js";
+import { createPresenceTracker } from "./presence.js";
+import { isEqual, isWildcard, offsetIn, topicMatches } from "./subscriber.js";
 
-const TRANSIENT = ["TOPIC_NOT_FOUND", "RATE_LIMIT_EXCEEDED", "INTERNAL_ERROR", "NOT_REPLICATED", "TIMEOUT"];
+const TRANSIENT_ERRORS = ["TOPIC_NOT_FOUND", "RATE_LIMIT_EXCEEDED", "INTERNAL_ERROR", "NOT_REPLICATED", "TIMEOUT"];
 
-const membersOf = (feed) => [...feed.members];
-/** Returns the followers of a feed that have a position to resume from. */
-const startedOf = (feed) => membersOf(feed).filter((each) => each.started);
-const isStarted = (feed) => startedOf(feed).length > 0;
+const subscribersOf = (subscription) => [...(subscription?.subscribers ?? [])];
+/** Returns the subscribers that have a cursor to resume from. */
+const subscribersWithCursor = (subscription) => subscribersOf(subscription).filter((each) => each.hasCursor);
+const hasCursor = (subscription) => subscribersWithCursor(subscription).length > 0;
 
 /**
- * Manages the subscriptions of the caller (*followers*) and those on the node (*feeds*).
+ * Maps the application's subscribers to subscriptions on the node.
  *
- * All followers of a topic or wildcard share one feed. A node sends each topic once per connection, from one position,
- * even if several feeds match it. If a new follower starts at another position, it moves that position for all. Then
- * the client subscribes again from the earliest position of all followers, and each follower skips the messages that it
- * has already received. Messages that arrive before that are ignored, because the node sends them again.
+ * Each `subscribe` call of the application creates a *subscriber*. All subscribers of the same topic or wildcard share
+ * one *subscription* on the node. Two subscriptions *overlap* if they may match the same topic, such as `orders/new`
+ * and `orders/+`.
+ *
+ * A node keeps only one read position per topic and connection, even if several subscriptions match the topic. When a
+ * new subscriber starts from its own cursor, the node therefore moves the position for all subscribers. To repair this,
+ * the client subscribes again from the earliest cursor of all subscribers. Each subscriber then skips the messages that
+ * it has already received.
  */
-export function createSubscriptions({ act, ask, fail, isConnected, now, isFormer, isUnsettled, begun, ended }) {
-  const feeds = new Map(); // topic or wildcard → feed
+export function createSubscriptions({
+  addEffect, deliver, sendInternal, reportError, isConnected, previousSessions, pendingSubscribes, now,
+  resolveSubscribe, reportEnd,
+}) {
+  const subscriptions = new Map(); // topic or wildcard → server subscription
   const wildcards = new Set();
-  const copies = new Map(); // see Follower
-  /** Followers that have no position yet. They wait until changes to overlapping feeds have finished. */
-  const joining = new Set();
+  const copies = new Map(); // see Subscriber
   /**
-   * Feeds that are resumed when no related feed is busy. A node may process a connection's subscribes in any order, and
-   * the last one determines the position of a topic.
+   * Subscribers that wait to start. A subscriber waits until no overlapping subscription has a request in flight or
+   * queued.
    */
-  const stale = new Set();
+  const queuedSubscribers = new Set();
+  /**
+   * Subscriptions that wait to be resumed. Subscribe requests for overlapping subscriptions are sent one at a time,
+   * because a node may process them in any order, and the last request sets the topic's read position.
+   */
+  const queuedResumes = new Set();
 
-  const createFeed = (topic, group) => {
-    return { topic, group, members: new Set(), attempts: 0, presence: createPresence(isFormer) };
+  const createServerSubscription = (topic, group) => {
+    const presence = createPresenceTracker(previousSessions);
+    return { topic, group, presence, subscribers: new Set(), resumeAttempts: 0 };
   };
 
-  // The callers
+  // API calls
 
-  /** Adds a follower. Returns an error if that is not possible. */
-  const add = (follower) => {
-    const { topic } = follower;
-    const { group } = follower.options;
+  /** Adds a subscriber. Returns an error if that is not possible. */
+  const add = (subscriber) => {
+    const { topic } = subscriber;
+    const { group } = subscriber.options;
     if (topic.includes(",")) return invalid("Topics cannot contain commas.");
-    const feed = feeds.get(topic) ?? createFeed(topic, group);
-    if (feed.members.size && (group || feed.group)) {
+    const subscription = subscriptions.get(topic) ?? createServerSubscription(topic, group);
+    if (subscription.subscribers.size && (group || subscription.group)) {
       return new RoostError("ALREADY_SUBSCRIBED", "A queue group needs its own client.");
     }
-    feeds.set(topic, feed);
-    follower.copies = copies;
-    if (isWildcard(topic)) wildcards.add(feed);
-    feed.members.add(follower);
-    joining.add(follower);
-    next();
-    return undefined;
+    subscriptions.set(topic, subscription);
+    subscriber.copies = copies;
+    if (isWildcard(topic)) wildcards.add(subscription);
+    subscription.subscribers.add(subscriber);
+    queuedSubscribers.add(subscriber);
+    sendQueuedSubscribes();
   };
 
-  /** Removes a follower. There is no `error` if the caller ended the subscription. */
-  const remove = (follower, error) => {
-    const feed = feeds.get(follower.topic);
-    if (!feed?.members.delete(follower)) return;
-    finish(follower, error);
-    if (feed.members.size) {
-      if (isStarted(feed)) check(feed);
-      else if (isChanging(feed)) restart(feed);
+  /** Removes a subscriber. `error` is undefined if the application unsubscribed. */
+  const remove = (subscriber, error) => {
+    const subscription = subscriptions.get(subscriber.topic);
+    if (!subscription?.subscribers.delete(subscriber)) return;
+    endSubscriber(subscriber, error);
+    if (subscription.subscribers.size) {
+      if (hasCursor(subscription)) resubscribeIfOptionsChanged(subscription);
+      else if (isSubscribing(subscription)) scheduleResume(subscription);
     } else {
-      if (feed.plan && isConnected()) ask("unsubscribe", { topicName: feed.topic });
-      drop(feed);
+      if (subscription.sentOptions && isConnected()) sendInternal("unsubscribe", { topicName: subscription.topic });
+      deleteSubscription(subscription);
     }
-    next();
+    sendQueuedSubscribes();
   };
 
-  /** Ends all followers of a feed that the node no longer sends. */
-  const end = (feed, error) => {
-    const members = membersOf(feed);
-    feed.members.clear();
-    drop(feed);
-    for (const follower of members) finish(follower, error);
-    next();
+  /** Ends a subscription and all of its subscribers, without sending an unsubscribe request. */
+  const end = (subscription, error) => {
+    const subscribers = subscribersOf(subscription);
+    subscription.subscribers.clear();
+    deleteSubscription(subscription);
+    for (const subscriber of subscribers) endSubscriber(subscriber, error);
+    sendQueuedSubscribes();
   };
 
-  const finish = (follower, error) => {
-    joining.delete(follower);
-    Object.assign(follower, { live: false, isEnded: true });
-    ended(follower, error);
+  const endSubscriber = (subscriber, error) => {
+    queuedSubscribers.delete(subscriber);
+    subscriber.live = false;
+    subscriber.isEnded = true;
+    reportEnd(subscriber, error);
   };
 
-  const drop = (feed) => {
-    feeds.delete(feed.topic);
-    wildcards.delete(feed);
-    if (isChanging(feed)) restart(feed);
+  const deleteSubscription = (subscription) => {
+    subscriptions.delete(subscription.topic);
+    wildcards.delete(subscription);
+    if (isSubscribing(subscription)) scheduleResume(subscription);
   };
 
   // The connection
 
-  /** Marks all feeds, so that the next node resumes them. */
+  /** Queues all subscriptions, so that the client restores them on the next connection. */
   const disconnected = () => {
-    for (const feed of feeds.values()) {
-      Object.assign(feed, { isBusy: false, isWaiting: false, plan: undefined, attempts: 0 });
-      for (const follower of feed.members) {
-        follower.live = false;
-        if (follower.started) stale.add(feed);
-        else joining.add(follower);
+    for (const subscription of subscriptions.values()) {
+      Object.assign(subscription, { isBusy: false, isRetryPending: false, sentOptions: undefined, resumeAttempts: 0 });
+      for (const subscriber of subscribersOf(subscription)) {
+        subscriber.live = false;
+        if (subscriber.hasCursor) queuedResumes.add(subscription);
+        else queuedSubscribers.add(subscriber);
       }
     }
   };
 
   /** Tries failed resumes again. Called twice per second. */
-  const retry = () => {
-    for (const feed of stale) feed.isWaiting = false;
-    next();
+  const retryResumes = () => {
+    for (const subscription of queuedResumes) subscription.isRetryPending = false;
+    sendQueuedSubscribes();
   };
 
   // Frames
 
-  /** Returns the followers that receive a topic's messages, or none while a matching feed is being changed. */
+  /**
+   * Returns the subscribers that receive a topic's messages. Returns none while the client resubscribes to the topic,
+   * because the node will send those messages again.
+   */
   const receivers = (topic) => {
-    const sources = [...wildcards].filter((each) => each.topic !== topic && topicMatches(each.topic, topic));
-    if (feeds.has(topic)) sources.unshift(feeds.get(topic));
-    return sources.some(isChanging) ? [] : sources.flatMap((feed) => membersOf(feed).filter((each) => each.live));
+    const matching = [...wildcards].filter((each) => each.topic !== topic && topicMatches(each.topic, topic));
+    if (subscriptions.has(topic)) matching.unshift(subscriptions.get(topic));
+    return matching.some(isSubscribing) ? [] : matching.flatMap(subscribersOf).filter((each) => each.live);
   };
 
-  const event = (event) => {
+  const onEvent = (event) => {
     const { topic, group } = event;
-    const isWork = group !== undefined; // clients share these messages, so there is no position
-    for (const follower of isWork ? (feeds.get(topic)?.members ?? []) : receivers(topic)) {
-      const { gap, isWanted } = isWork ? { isWanted: true } : follower.take(event);
-      if (gap) tellGap(follower, gap);
-      if (isWanted) act("tell", follower, "onEvent", event);
+    const isForQueueGroup = group !== undefined; // members of a queue group have no cursor
+    for (const subscriber of isForQueueGroup ? subscribersOf(subscriptions.get(topic)) : receivers(topic)) {
+      const [gap, shouldDeliver] = isForQueueGroup ? [false, true] : subscriber.recordEvent(event);
+      if (gap) deliverGap(subscriber, gap);
+      if (shouldDeliver) deliver(subscriber, "onEvent", event);
     }
   };
 
-  const tellGap = (follower, gap) => {
-    act("tell", follower, "onGap", gap);
-    act("emit", "gap", gap);
+  const deliverGap = (subscriber, gap) => {
+    deliver(subscriber, "onGap", gap);
+    addEffect("emit", "gap", gap);
   };
 
   const frames = {
     cursor({ topic, cursor }) {
-      for (const follower of receivers(topic)) follower.advance(topic, cursor);
+      for (const subscriber of receivers(topic)) subscriber.advance(topic, cursor);
     },
 
     gap(frame) {
-      for (const follower of receivers(frame.topic)) {
-        const gap = follower.skip(frame);
-        if (gap) tellGap(follower, gap);
+      for (const subscriber of receivers(frame.topic)) {
+        const gap = subscriber.recordGap(frame);
+        if (gap) deliverGap(subscriber, gap);
       }
     },
 
-    /** The node no longer sends a topic. The client may have subscribed to its name or to a wildcard. */
-    unsubscribed({ topic, error: words, code }) {
-      const feed = feeds.get(topic);
+    /**
+     * Handles a node's notice that it has stopped sending a topic. The client may have subscribed to the topic by name
+     * or with a wildcard.
+     */
+    unsubscribed({ topic, error: message, code }) {
+      const subscription = subscriptions.get(topic);
       // The node could not read the next messages. The client subscribes again to get them.
-      if (code === "INTERNAL_ERROR") return restart(feed ?? createFeed(topic), true);
-      for (const wildcard of wildcards) for (const each of wildcard.members) each.lose(topic, now());
-      const error = new RoostError(code, words);
-      // If a subscribe is in flight, its response determines whether the feed ends.
-      if (feed && !feed.isBusy) end(feed, error);
-      else if (code === "CONNECTION_LIMIT") fail(error);
+      if (code === "INTERNAL_ERROR") return scheduleResume(subscription ?? createServerSubscription(topic), true);
+      for (const each of [...wildcards].flatMap(subscribersOf)) each.markTopicDeleted(topic, now());
+      const error = new RoostError(code, message);
+      // If a request is in flight, wait for its response, which shows whether the topic is still available.
+      if (subscription && !subscription.isBusy) end(subscription, error);
+      else if (code === "CONNECTION_LIMIT") reportError(error);
     },
 
     presence(frame) {
-      const feed = feeds.get(frame.topic);
-      if (!feed || feed.presence.asked) return;
-      if (frame.event !== "count" && feed.presence.isCrowd()) askPresence(feed);
-      else tellAll(feed, "onPresence", feed.presence.told(frame));
+      const subscription = subscriptions.get(frame.topic);
+      const presence = subscription?.presence;
+      if (!presence || presence.listRequest) return;
+      if (frame.event !== "count" && presence.isCountOnly()) syncPresence(subscription);
+      else deliverToAll(subscription, "onPresence", presence.update(frame));
     },
 
     typing({ topic, event, data }) {
-      const feed = feeds.get(topic);
-      if (!feed) return;
-      const { typists } = feed.presence;
+      const subscription = subscriptions.get(topic);
+      if (!subscription) return;
+      const { typists } = subscription.presence;
       typists.delete(data.connection);
       if (event === "start") typists.set(data.connection, data);
-      tellAll(feed, "onTyping", [...typists.values()]);
+      deliverToAll(subscription, "onTyping", [...typists.values()]);
     },
 
-    /** A request for one of this client's responders. */
+    /** Passes an incoming request to the topic's responder. */
     request(frame) {
-      const responder = [...(feeds.get(frame.topic)?.members ?? [])].find((each) => each.options.onRequest);
-      if (responder) act("respond", responder, frame);
+      const responder = subscribersOf(subscriptions.get(frame.topic)).find((each) => each.options.onRequest);
+      if (responder) addEffect("respond", responder, frame);
     },
   };
 
-  // Asking the node
+  // Requests to the node
 
-  const isChanging = (feed) => feed.isBusy || stale.has(feed);
+  const isSubscribing = (subscription) => subscription.isBusy || queuedResumes.has(subscription);
 
-  /** Resumes feeds and starts followers that have waited, unless a related feed is busy. */
-  const next = () => {
+  /**
+   * Sends the queued resumes, and then starts the queued subscribers. An entry stays in its queue while an overlapping
+   * subscription has a request in flight.
+   */
+  const sendQueuedSubscribes = () => {
     if (!isConnected()) return;
-    for (const feed of stale) if (!feed.isWaiting && !related(feed).some((each) => each.isBusy)) resume(feed);
-    for (const follower of joining) {
-      const feed = feeds.get(follower.topic);
-      if (!related(feed).some(isChanging)) begin(feed, follower);
+    for (const subscription of queuedResumes) {
+      if (!subscription.isRetryPending && !overlapping(subscription).some((each) => each.isBusy)) resume(subscription);
+    }
+    for (const subscriber of queuedSubscribers) {
+      const subscription = subscriptions.get(subscriber.topic);
+      if (!overlapping(subscription).some(isSubscribing)) startSubscriber(subscription, subscriber);
     }
   };
 
-  /** Subscribes from the position where a new follower starts. */
-  const begin = (feed, follower) => {
-    joining.delete(follower);
-    const { since } = follower.options;
-    const isShared = related(feed).some(isStarted);
-    // Other followers may still need older messages, so the feed must not move to the newest position.
-    const isNewest = isShared && since === undefined && !isWildcard(feed.topic);
-    change(feed, isNewest ? "get-topic" : "subscribe", since, (error, data) => {
-      if (!error) follower.start({ cursor: data.heads, ...data });
-      if (isShared && isStarted(feed) && !error) resume(feed);
-      else if (isShared) restart(feed);
-      else if (!error) goOn(feed);
-      if (error) remove(follower, error);
+  /** Sends the first request for a new subscriber. The response contains the subscriber's cursor. */
+  const startSubscriber = (subscription, subscriber) => {
+    queuedSubscribers.delete(subscriber);
+    const { since } = subscriber.options;
+    const isShared = overlapping(subscription).some(hasCursor);
+    // A subscribe without `since` could skip messages that other subscribers still need. Look up the topic's newest
+    // offsets instead, and use them as this subscriber's cursor.
+    const needsNewestCursor = isShared && since === undefined && !isWildcard(subscription.topic);
+    sendRequest(subscription, needsNewestCursor ? "get-topic" : "subscribe", since, (error, data) => {
+      if (!error) subscriber.applyServerCursor({ cursor: data.heads, ...data });
+      if (isShared && hasCursor(subscription) && !error) resume(subscription);
+      else if (isShared) scheduleResume(subscription);
+      else if (!error) markLive(subscription);
+      if (error) remove(subscriber, error);
     });
   };
 
-  /** Subscribes from the earliest position of all followers that share messages with this feed. */
-  const resume = (feed) => {
-    stale.delete(feed);
-    change(feed, "subscribe", feed.group ? undefined : earliest(feed), (error, data) => {
-      if (!isStarted(feed) || stale.has(feed)) return;
+  /** Subscribes again, from the earliest cursor of all subscribers that may receive the same messages. */
+  const resume = (subscription) => {
+    queuedResumes.delete(subscription);
+    const since = subscription.group ? undefined : earliestCursor(subscription);
+    sendRequest(subscription, "subscribe", since, (error, data) => {
+      if (!hasCursor(subscription) || queuedResumes.has(subscription)) return;
       if (!error) {
-        feed.attempts = 0;
-        for (const follower of startedOf(feed)) if (!isUnsettled(follower)) follower.start(data);
-        goOn(feed);
-      } else if (error.code === "CURSOR_TOO_OLD" && forget(feed, error)) {
-        restart(feed);
-      } else if (TRANSIENT.includes(error.code) && (feed.attempts += 1) < RESUME_ATTEMPTS) {
-        restart(feed, true);
+        subscription.resumeAttempts = 0;
+        for (const subscriber of subscribersWithCursor(subscription)) {
+          if (!pendingSubscribes.has(subscriber)) subscriber.applyServerCursor(data);
+        }
+        markLive(subscription);
+      } else if (error.code === "CURSOR_TOO_OLD" && dropExpiredOffsets(subscription, error)) {
+        scheduleResume(subscription);
+      } else if (TRANSIENT_ERRORS.includes(error.code) && (subscription.resumeAttempts += 1) < MAX_RESUME_ATTEMPTS) {
+        scheduleResume(subscription, true);
       } else {
-        end(feed, error);
+        end(subscription, error);
       }
     });
   };
 
   /**
-   * Schedules a resume, because the node does not send the feed from the right position. If no follower of the feed has
-   * a position, the related feeds are resumed instead. With `isWaiting`, the resume waits for the next `retry`.
+   * Queues a resume, which corrects the read position or the options on the node. A subscription without a cursor
+   * cannot resume, so the overlapping subscriptions are queued instead. If `isRetryPending` is set, the resume waits
+   * for the next call of `retryResumes`.
    */
-  const restart = (feed, isWaiting = false) => {
-    stale.delete(feed);
-    for (const each of isStarted(feed) ? [feed] : related(feed).filter(isStarted)) {
-      each.isWaiting = isWaiting;
-      stale.add(each);
+  const scheduleResume = (subscription, isRetryPending = false) => {
+    queuedResumes.delete(subscription);
+    for (const each of hasCursor(subscription) ? [subscription] : overlapping(subscription).filter(hasCursor)) {
+      each.isRetryPending = isRetryPending;
+      queuedResumes.add(each);
     }
   };
 
-  /** Sends one request about a feed. The response is ignored if the feed no longer exists. */
-  const change = (feed, method, since, done) => {
-    const plan = planOf(feed);
-    feed.isBusy = true;
-    if (method === "subscribe") feed.plan = JSON.stringify(plan);
-    const answered = (error, data, strikes = 0) => {
-      if (feeds.get(feed.topic) !== feed) return;
-      feed.isBusy = false;
-      feed.strikes = strikes;
-      if (isGuilty(strikes)) end(feed, error);
-      if (strikes || !isConnected()) return; // the client asks the next node again
+  /**
+   * Sends a request on behalf of a subscription. If the subscription ends before the response arrives, the response is
+   * ignored.
+   */
+  const sendRequest = (subscription, method, since, done) => {
+    const options = subscribeOptions(subscription);
+    subscription.isBusy = true;
+    if (method === "subscribe") subscription.sentOptions = JSON.stringify(options);
+    const onResponse = (error, data, failedAttempts = 0) => {
+      if (subscriptions.get(subscription.topic) !== subscription) return;
+      subscription.isBusy = false;
+      subscription.failedAttempts = failedAttempts;
+      if (hasNoAttemptsLeft(failedAttempts)) end(subscription, error);
+      if (failedAttempts || !isConnected()) return; // the client retries after reconnecting
       done(error, data);
-      check(feed);
-      next();
+      resubscribeIfOptionsChanged(subscription);
+      sendQueuedSubscribes();
     };
-    ask(method, method === "subscribe" ? { ...plan, since } : { topicName: feed.topic }, answered, feed.strikes);
+    const attributes = method === "subscribe" ? { ...options, since } : { topicName: subscription.topic };
+    sendInternal(method, attributes, onResponse, subscription.failedAttempts);
   };
 
-  /** Subscribes again if the followers of a feed now need different options. */
-  const check = (feed) => {
-    if (!feed.isBusy && isStarted(feed) && feed.plan !== JSON.stringify(planOf(feed))) restart(feed);
+  /** Subscribes again if the combined options of the subscribers have changed. */
+  const resubscribeIfOptionsChanged = (subscription) => {
+    if (subscription.isBusy || !hasCursor(subscription)) return;
+    if (subscription.sentOptions !== JSON.stringify(subscribeOptions(subscription))) scheduleResume(subscription);
   };
 
-  /** Records that the node now delivers messages to the feed's followers. */
-  const goOn = (feed) => {
-    for (const follower of startedOf(feed)) {
-      follower.live = true;
-      begun(follower);
+  /** Marks the subscribers that have a cursor as active, and resolves their `subscribe` calls. */
+  const markLive = (subscription) => {
+    for (const subscriber of subscribersWithCursor(subscription)) {
+      subscriber.live = true;
+      resolveSubscribe(subscriber);
     }
-    if (planOf(feed).presence) askPresence(feed);
+    if (subscribeOptions(subscription).presence) syncPresence(subscription);
   };
 
-  /** Returns the options of a `subscribe` that suit all followers of a feed. */
-  const planOf = ({ topic: topicName, members }) => {
-    const all = [...members].map((each) => each.options);
+  /**
+   * Returns the options for a subscribe request. They combine the needs of all subscribers that share the subscription.
+   */
+  const subscribeOptions = (subscription) => {
+    const topicName = subscription.topic;
+    const all = subscribersOf(subscription).map((each) => each.options);
     const [{ filters, group, ack, ackTimeout }] = all;
     if (group) return { topicName, group, ack, ackTimeout };
     return {
@@ -288,88 +324,97 @@ export function createSubscriptions({ act, ask, fail, isConnected, now, isFormer
     };
   };
 
-  /** Returns the feeds that may share messages with a feed, including the feed itself. */
-  const related = (feed) => {
-    if (feed.group) return [feed];
-    const { topic } = feed;
+  /** Returns the subscriptions that may match the same topics as `subscription`, including `subscription` itself. */
+  const overlapping = (subscription) => {
+    if (subscription.group) return [subscription];
+    const { topic } = subscription;
     const overlaps = (other) =>
       topicMatches(topic, other) || topicMatches(other, topic) || (isWildcard(topic) && isWildcard(other));
-    const others = isWildcard(topic) ? feeds.values() : [feeds.get(topic), ...wildcards];
+    const others = isWildcard(topic) ? subscriptions.values() : [subscriptions.get(topic), ...wildcards];
     return [...others].filter((each) => each && !each.group && overlaps(each.topic));
   };
 
-  /** Returns the earliest position of all followers of a topic, or of each topic that a wildcard matches. */
-  const earliest = (feed) => {
-    const followers = related(feed).flatMap(startedOf);
-    const of = (topic) => {
-      const places = followers.filter((each) => topicMatches(each.topic, topic)).map((each) => each.place(topic));
-      const partitions = [...new Set(places.flatMap(Object.keys))];
-      const offsets = partitions.map((key) => [key, Math.min(...places.map((each) => offsetIn(each, key)))]);
-      return Object.fromEntries(offsets.filter(([, offset]) => offset > 0));
+  /**
+   * Returns the earliest cursor of all subscribers that receive a topic. For a wildcard, returns one cursor for each
+   * matching topic.
+   */
+  const earliestCursor = (subscription) => {
+    const subscribers = overlapping(subscription).flatMap(subscribersWithCursor);
+    const earliestOf = (topic) => {
+      const matching = subscribers.filter((each) => topicMatches(each.topic, topic));
+      const cursors = matching.map((each) => each.offsetsOf(topic));
+      const partitions = [...new Set(cursors.flatMap(Object.keys))];
+      const lowest = partitions.map((key) => [key, Math.min(...cursors.map((each) => offsetIn(each, key)))]);
+      return Object.fromEntries(lowest.filter(([, offset]) => offset > 0));
     };
-    if (!isWildcard(feed.topic)) return of(feed.topic);
-    const topics = new Set(followers.flatMap((each) => [...each.places.keys()]));
-    const names = [...topics].filter((each) => topicMatches(feed.topic, each));
-    return Object.fromEntries(names.map((each) => [each, of(each)]));
+    if (!isWildcard(subscription.topic)) return earliestOf(subscription.topic);
+    const topics = new Set(subscribers.flatMap((each) => [...each.cursors.keys()]));
+    const names = [...topics].filter((each) => topicMatches(subscription.topic, each));
+    return Object.fromEntries(names.map((each) => [each, earliestOf(each)]));
   };
 
-  /** Removes the positions that a node has forgotten, and reports them as gaps. Returns whether there were any. */
-  const forget = (feed, { code, message }) => {
+  /**
+   * Handles `CURSOR_TOO_OLD`. Removes the partitions that the error names from the subscribers' cursors, and reports a
+   * gap for each partition. Returns whether any partition was removed.
+   */
+  const dropExpiredOffsets = (subscription, { code, message }) => {
     let isFound = false;
-    for (const follower of related(feed).flatMap(startedOf)) {
-      for (const [topic, place] of follower.places) {
-        for (const partition in place) {
+    for (const subscriber of overlapping(subscription).flatMap(subscribersWithCursor)) {
+      for (const [topic, offsets] of subscriber.cursors) {
+        for (const partition in offsets) {
           if (!message.includes(partition)) continue;
-          isFound = delete place[partition];
-          tellGap(follower, { topic, partition, reason: code });
+          isFound = delete offsets[partition];
+          deliverGap(subscriber, { topic, partition, reason: code });
         }
       }
     }
     return isFound;
   };
 
-  // Members
+  // Presence
 
   /**
-   * Stores this client's state in a topic. Returns whether the state is sent later, when the subscription is active.
+   * Stores this client's presence state for a topic. Returns true if the subscription is not active yet. In that case,
+   * the state is sent when the subscription becomes active.
    */
-  const keepPresence = (topic, state) => {
-    const feed = feeds.get(topic);
-    if (feed) feed.presence.state = state;
-    return feed && !membersOf(feed).some((each) => each.live);
+  const storePresence = (topic, state) => {
+    const subscription = subscriptions.get(topic);
+    if (subscription) subscription.presence.state = state;
+    return subscription && !subscribersOf(subscription).some((each) => each.live);
   };
 
   /**
-   * Sends this client's state, and requests the list of members. This is necessary after each subscribe, because a new
-   * connection is a new member.
+   * Sends this client's presence state, and requests the member list. Both are needed after each subscribe: a node
+   * treats a new connection as a new member, and the list may have changed in the meantime.
    */
-  const askPresence = (feed) => {
-    const { topic: topicName, presence } = feed;
-    if (presence.typists.size) tellAll(feed, "onTyping", []);
+  const syncPresence = (subscription) => {
+    const { topic: topicName, presence } = subscription;
+    if (presence.typists.size) deliverToAll(subscription, "onTyping", []);
     presence.typists.clear();
-    if (presence.state !== undefined) ask("set-presence", { topicName, state: presence.state });
-    const asked = (presence.asked = {});
-    ask("presence", { topicName }, (error, list) => {
-      if (presence.asked !== asked) return;
-      presence.asked = undefined;
-      if (!error) tellAll(feed, "onPresence", presence.replace(list));
+    if (presence.state !== undefined) sendInternal("set-presence", { topicName, state: presence.state });
+    const listRequest = (presence.listRequest = {});
+    sendInternal("presence", { topicName }, (error, list) => {
+      if (presence.listRequest !== listRequest) return;
+      presence.listRequest = undefined;
+      if (!error) deliverToAll(subscription, "onPresence", presence.replace(list));
     });
   };
 
-  const tellAll = (feed, name, value) => {
-    if (value) for (const follower of feed.members) if (follower.live) act("tell", follower, name, value);
+  const deliverToAll = (subscription, name, value) => {
+    if (!value) return;
+    for (const subscriber of subscribersOf(subscription)) if (subscriber.live) deliver(subscriber, name, value);
   };
 
   return {
     add,
     remove,
-    next,
+    sendQueuedSubscribes,
     disconnected,
-    retry,
-    event,
+    retryResumes,
+    onEvent,
     frames,
-    keepPresence,
-    close: () => [...feeds.values()].forEach((feed) => end(feed)),
-    isWaiting: () => stale.size > 0,
+    storePresence,
+    endAll: () => [...subscriptions.values()].forEach((subscription) => end(subscription)),
+    hasPendingRetries: () => queuedResumes.size > 0,
   };
 }

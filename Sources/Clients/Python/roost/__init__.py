@@ -2,8 +2,8 @@
 
 from .client import Roost
 from .errors import RoostError
-from .follower import topic_matches
 from .publisher import Publisher
+from .subscriber import topic_matches
 from .subscription import Subscription
 from .values import Disconnection, Event, Gap, IncomingRequest, Member, Page, Presence, Published, Session
 

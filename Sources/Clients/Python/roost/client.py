@@ -13,17 +13,17 @@ from typing import Any, Callable, NoReturn
 
 from .driver import Driver, Reader, Token
 from .errors import RoostError
-from .follower import Follower, Options
 from .inbox import Inbox
-from .listeners import Function, Listeners, check_function
+from .listeners import Function, Listeners, validate_function
 from .machine import Machine
+from .subscriber import Options, Subscriber
 from .subscription import Subscription
 from .values import Event, Gap, IncomingRequest, Member, Page, Presence, Published, Session, Since
 
 #: The default publish timeout, in seconds. Nodes detect duplicate message ids for 5 minutes.
-PUBLISH_LIMIT = 240.0
+PUBLISH_TIMEOUT = 240.0
 #: How many seconds a request waits beyond its timeout, so that the node's timeout error arrives first.
-ANSWER_GRACE = 5.0
+REQUEST_GRACE = 5.0
 
 
 class Roost:
@@ -47,7 +47,7 @@ class Roost:
     ):
         if misplaced:
             raise TypeError("pass several nodes as a list, and options as keyword arguments such as token=…")
-        _check_token(token)
+        _validate_token(token)
         self._machine = Machine(
             nodes,
             random=random.random,
@@ -103,7 +103,7 @@ class Roost:
 
     def set_token(self, token: Token) -> None:
         """Replaces the token. Reconnects if the client stopped because its token was refused."""
-        _check_token(token)
+        _validate_token(token)
         self._driver.token = token
         self._machine.can_renew = callable(token)
         if callable(token) and self.state != "unauthorized":
@@ -134,20 +134,20 @@ class Roost:
         """
         if misplaced:
             raise TypeError("subscribe takes one topic; pass options as keyword arguments such as on_event=…")
-        functions = {"gap": on_gap, "presence": on_presence, "typing": on_typing, "end": on_end}
-        for name, function in {"event": on_event, **functions}.items():
-            check_function(f"on_{name}", function)
+        callbacks = {"gap": on_gap, "presence": on_presence, "typing": on_typing, "end": on_end}
+        for name, function in {"event": on_event, **callbacks}.items():
+            validate_function(f"on_{name}", function)
         presence = bool(on_presence or on_typing)
         options = Options(since=since, filters=filters, presence=presence, timeout=timeout)
-        subscription = await self._subscribe(topic, options, functions)
+        subscription = await self._subscribe(topic, options, callbacks)
         if on_event:
             subscription._inbox.has_reader = True
-            self._listeners.start(self._read(subscription, on_event, on_end))
+            self._listeners.start_task(self._read(subscription, on_event, on_end))
         return subscription
 
     async def unsubscribe(self, subscription: Subscription) -> None:
         """Same as `Subscription.unsubscribe`."""
-        await self._driver.ask(self._machine.unsubscribe, subscription._follower)
+        await self._driver.call(self._machine.unsubscribe, subscription._subscriber)
 
     async def consume(
         self,
@@ -162,7 +162,7 @@ class Roost:
         Joins a queue group. Each message goes to one member, and is acknowledged when `on_event` returns. If `on_event`
         raises or exceeds `ack_timeout` (default: 30 seconds), the message goes to another member.
         """
-        check_function("on_event", on_event, is_optional=False)
+        validate_function("on_event", on_event, is_optional=False)
         return await self._subscribe(
             topic, Options(group=group, ack=ack, ack_timeout=ack_timeout), {"consume": on_event}
         )
@@ -172,7 +172,7 @@ class Roost:
         Answers a topic's requests with the return value of `answer`. If `answer` raises, the request fails with
         `RESPONDER_FAILED` and the exception's message.
         """
-        check_function("answer", answer, is_optional=False)
+        validate_function("answer", answer, is_optional=False)
         return await self._subscribe(topic, Options(respond=True), {"respond": answer})
 
     async def request(
@@ -182,16 +182,16 @@ class Roost:
         Sends a request to one of the topic's responders, and returns the last reply. `on_reply` is called for every
         reply. The client never resends a request.
         """
-        check_function("on_reply", on_reply)
+        validate_function("on_reply", on_reply)
         last = None
 
-        def replied(data: Any) -> None:
+        def on_each_reply(data: Any) -> None:
             nonlocal last
             last = data
             self._listeners.run(on_reply, data)
 
         attributes = {"topicName": topic, "message": message, "timeout": round(timeout * 1_000)}
-        await self._driver.request("request", attributes, replied, once=True, timeout=timeout + ANSWER_GRACE)
+        await self._driver.request("request", attributes, on_each_reply, once=True, timeout=timeout + REQUEST_GRACE)
         return last
 
     async def publish(
@@ -206,7 +206,7 @@ class Roost:
         ttl: float | None = None,
         headers: dict[str, str] | None = None,
         except_session: str | None = None,
-        timeout: float = PUBLISH_LIMIT,
+        timeout: float = PUBLISH_TIMEOUT,
     ) -> Published:
         """
         Publishes a JSON value or `bytes`. Retries with the same id until a node responds or the timeout expires.
@@ -227,12 +227,12 @@ class Roost:
             "message": message,
             "ack": ack,
             "messageId": uuid.uuid4().hex if message_id is None else message_id,
-            **_given(optional),
+            **_without_none(optional),
         }
-        data = await self._driver.request("publish", attributes, silent=ack == "none", timeout=timeout)
+        data = await self._driver.request("publish", attributes, is_fire_and_forget=ack == "none", timeout=timeout)
         if ack != "none":
             return Published(data["id"], data["partition"], data["offset"], data["timestamp"], data["ack"])
-        await self._driver.written()  # backpressure: keeps the caller from outrunning the network
+        await self._driver.flush()  # backpressure: keeps the caller from outrunning the network
         return Published("", "", 0, "", ack)
 
     async def history(
@@ -250,7 +250,7 @@ class Roost:
         """
         message_id = before.id if isinstance(before, Event) else before
         optional = {"since": since, "until": until, "before": message_id}
-        data = await self.call("history", {"topicName": topic, "limit": limit, **_given(optional)})
+        data = await self.call("history", {"topicName": topic, "limit": limit, **_without_none(optional)})
         return Page([Event.from_frame(each) for each in data["messages"]], data["more"], data.get("cursor"))
 
     async def presence(self, topic: str) -> Presence:
@@ -260,7 +260,7 @@ class Roost:
     async def set_presence(self, topic: str, state: Any) -> None:
         """Same as `Subscription.set_presence`."""
         try:
-            await self._driver.ask(self._machine.set_presence, topic, state)
+            await self._driver.call(self._machine.set_presence, topic, state)
         except RoostError as error:
             if error.code != "DISCONNECTED":  # the client sends the state again after reconnecting
                 raise
@@ -291,7 +291,7 @@ class Roost:
             "owner": owner,
         }
         try:
-            await self.call("create-topic", {"topicName": name, **_given(optional)}, once=not exist_ok)
+            await self.call("create-topic", {"topicName": name, **_without_none(optional)}, once=not exist_ok)
         except RoostError as error:
             if error.code != "TOPIC_EXISTS" or not exist_ok:
                 raise
@@ -305,7 +305,7 @@ class Roost:
     ) -> dict[str, Any]:
         """Lists topics, sorted by name: `{"topics": […], "more": …}`."""
         optional = {"filter": filter, "limit": limit, "after": after}
-        result: dict[str, Any] = await self.call("list-topic", _given(optional))
+        result: dict[str, Any] = await self.call("list-topic", _without_none(optional))
         return result
 
     async def get_topic(self, name: str) -> dict[str, Any]:
@@ -337,24 +337,24 @@ class Roost:
     async def close(self) -> None:
         """Closes the client. Pending calls fail with `CLOSED`."""
         self._driver.step(self._machine.close)
-        await self._driver.closed()
+        await self._driver.wait_closed()
 
     # Subscriptions
 
-    async def _subscribe(self, topic: str, options: Options, functions: Mapping[str, Function | None]) -> Subscription:
+    async def _subscribe(self, topic: str, options: Options, callbacks: Mapping[str, Function | None]) -> Subscription:
         if not isinstance(topic, str):
             raise TypeError(f"topic must be a str, not {topic!r}: use one call for each topic, or a wildcard")
         machine, driver = self._machine, self._driver
-        follower = Follower(topic, options)
-        inbox = Inbox(lambda: driver.step(machine.pause, follower), lambda: driver.step(machine.proceed, follower))
-        driver.readers[follower] = Reader(inbox, functions)
+        subscriber = Subscriber(topic, options)
+        inbox = Inbox(lambda: driver.step(machine.pause, subscriber), lambda: driver.step(machine.unpause, subscriber))
+        driver.readers[subscriber] = Reader(inbox, callbacks)
         try:
-            await driver.ask(machine.subscribe, follower)
-        except BaseException:  # a call that was cancelled leaves no subscription behind
-            driver.readers.pop(follower, None)
-            await driver.ask(machine.unsubscribe, follower)
+            await driver.call(machine.subscribe, subscriber)
+        except BaseException:  # includes cancellation, which must not leave a subscription behind
+            driver.readers.pop(subscriber, None)
+            await driver.call(machine.unsubscribe, subscriber)
             raise
-        return Subscription(self, follower, inbox, partial(self._listeners.call, functions.get("gap")))
+        return Subscription(self, subscriber, inbox, partial(self._listeners.call, callbacks.get("gap")))
 
     async def _read(
         self,
@@ -366,14 +366,14 @@ class Roost:
             async for event in subscription:
                 await self._listeners.call(on_event, event)
         except RoostError as error:
-            await self._listeners.call(on_end or self._listeners.fail, error)
+            await self._listeners.call(on_end or self._listeners.report_error, error)
 
 
-def _given(optional: dict[str, Any]) -> dict[str, Any]:
+def _without_none(optional: dict[str, Any]) -> dict[str, Any]:
     """Returns the attributes that are not None."""
     return {name: value for name, value in optional.items() if value is not None}
 
 
-def _check_token(token: Any) -> None:
+def _validate_token(token: Any) -> None:
     if not isinstance(token, str):
-        check_function("token", token, wanted="a str or a function")
+        validate_function("token", token, expected="a str or a function")

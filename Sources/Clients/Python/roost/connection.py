@@ -14,15 +14,15 @@ from websockets.exceptions import ConnectionClosed, InvalidHandshake, InvalidSta
 from .errors import RoostError
 
 #: The timeout for each step of closing, in seconds: flushing queued frames, then the close handshake.
-CLOSE_LIMIT = 1.0
+CLOSE_TIMEOUT = 1.0
 #: The connection yields to other tasks after this many frames, so that subscription readers can run.
-TURN = 100
+FRAMES_PER_YIELD = 100
 
 
 class Connection:
     """
     Connects, reads and writes in a separate task. Calls `opened(token)`, `received(text)` and `closed(code, reason)`
-    until `leave` is called.
+    until `close` is called.
     """
 
     def __init__(
@@ -45,20 +45,20 @@ class Connection:
         self._closed = closed
         self._failed = failed
         self._ssl_context = ssl_context
-        self._is_left = False
+        self._is_closing = False
         self._outgoing: asyncio.Queue[str | None] = asyncio.Queue()
         self.task = asyncio.get_running_loop().create_task(self._run())
 
     def send(self, text: str) -> None:
         self._outgoing.put_nowait(text)
 
-    async def written(self) -> None:
+    async def flush(self) -> None:
         """Waits until all queued frames are written to the socket, or the connection closes."""
         await self._outgoing.join()
 
-    def leave(self) -> None:
+    def close(self) -> None:
         """Closes the connection in the background. No callbacks run after this."""
-        self._is_left = True
+        self._is_closing = True
         if asyncio.current_task() is not self.task:
             self.task.cancel()
 
@@ -73,13 +73,13 @@ class Connection:
             writer = asyncio.get_running_loop().create_task(self._write(socket))
             self._opened(token)
             frames = itertools.count(1)
-            while not self._is_left:
+            while not self._is_closing:
                 self._received(await socket.recv())
-                if next(frames) % TURN == 0:
+                if next(frames) % FRAMES_PER_YIELD == 0:
                     await asyncio.sleep(0)  # `recv` does not suspend while frames are buffered
         except asyncio.CancelledError:
-            if not self._is_left:  # the program is exiting
-                self._is_left = True
+            if not self._is_closing:  # the program is exiting
+                self._is_closing = True
                 raise
         except ConnectionClosed as error:
             if error.rcvd:
@@ -98,16 +98,16 @@ class Connection:
             self._failed(error)
             reason = str(error)
         finally:
-            if not self._is_left:
+            if not self._is_closing:
                 self._closed(code, reason)
-            await self._close(socket, writer)
+            await self._flush_and_close(socket, writer)
 
     async def _connect(self) -> ClientConnection:
         # The state machine handles timeouts and pings, so disable them in the library.
         options: dict[str, Any] = {"open_timeout": None, "ping_interval": None, "max_size": None}
         if self._ssl_context and self._url.startswith("wss:"):
             options["ssl"] = self._ssl_context
-        return await connect(self._url, close_timeout=CLOSE_LIMIT, **options)
+        return await connect(self._url, close_timeout=CLOSE_TIMEOUT, **options)
 
     async def _write(self, socket: ClientConnection) -> None:
         while True:
@@ -121,11 +121,11 @@ class Connection:
             finally:
                 self._outgoing.task_done()
 
-    async def _close(self, socket: ClientConnection | None, writer: asyncio.Task[None] | None) -> None:
+    async def _flush_and_close(self, socket: ClientConnection | None, writer: asyncio.Task[None] | None) -> None:
         """Flushes the queued frames and closes the socket."""
         if writer:
             self._outgoing.put_nowait(None)
-            await asyncio.wait([writer], timeout=CLOSE_LIMIT)
+            await asyncio.wait([writer], timeout=CLOSE_TIMEOUT)
             writer.cancel()
         while not self._outgoing.empty():
             self._outgoing.get_nowait()

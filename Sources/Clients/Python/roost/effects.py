@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any, NamedTuple
 
 from .errors import RoostError
-from .follower import Follower
+from .subscriber import Subscriber
 
 
 class Connect(NamedTuple):
@@ -28,8 +28,8 @@ class RenewToken(NamedTuple):
     """Fetch a token, then call `authenticate`."""
 
 
-class Settle(NamedTuple):
-    """Return from a call, or raise the error."""
+class CompleteCall(NamedTuple):
+    """Complete a call: return `value` to the caller, or raise `error`."""
 
     call: Any
     error: RoostError | None = None
@@ -43,10 +43,10 @@ class Reply(NamedTuple):
     data: Any
 
 
-class Notify(NamedTuple):
-    """Notify a subscription. `kind` is `event`, `gap`, `presence`, `typing` or `end`."""
+class Deliver(NamedTuple):
+    """Deliver a value to a subscriber. `kind` is `event`, `gap`, `presence`, `typing` or `end`."""
 
-    follower: Follower
+    subscriber: Subscriber
     kind: str
     value: Any
 
@@ -54,14 +54,14 @@ class Notify(NamedTuple):
 class Consume(NamedTuple):
     """Handle a message of a queue group, then acknowledge it."""
 
-    follower: Follower
+    subscriber: Subscriber
     event: dict[str, Any]
 
 
 class Respond(NamedTuple):
     """Answer a request."""
 
-    follower: Follower
+    subscriber: Subscriber
     request: dict[str, Any]
 
 

@@ -6,8 +6,8 @@ from collections.abc import Awaitable
 from typing import TYPE_CHECKING, Any, Callable
 
 from .errors import RoostError
-from .follower import Follower, completed_by, is_wildcard, is_within
 from .inbox import Inbox
+from .subscriber import Subscriber, covering_entry, is_covered_by, is_wildcard
 from .values import Cursor, Event, Gap
 
 if TYPE_CHECKING:
@@ -25,46 +25,47 @@ class Subscription:
     example if the topic is deleted or you lose read permission.
     """
 
-    def __init__(self, roost: Roost, follower: Follower, inbox: Inbox, on_gap: Callable[[Gap], Awaitable[None]]):
+    def __init__(self, roost: Roost, subscriber: Subscriber, inbox: Inbox, on_gap: Callable[[Gap], Awaitable[None]]):
         self._roost = roost
-        self._follower = follower
+        self._subscriber = subscriber
         self._inbox = inbox
         self._on_gap = on_gap
 
     @property
     def topic(self) -> str:
-        return self._follower.topic
+        return self._subscriber.topic
 
     @property
     def live(self) -> bool:
         """Whether a node is currently delivering messages to this subscription."""
-        return self._follower.live
+        return self._subscriber.live
 
     @property
     def recovered(self) -> bool:
         """Whether no messages were lost when the subscription last started or resumed."""
-        return self._follower.recovered
+        return self._subscriber.recovered
 
     @property
     def missed(self) -> int:
         """How many messages were lost when the subscription last started or resumed."""
-        return self._follower.missed
+        return self._subscriber.missed
 
     @property
     def cursor(self) -> Cursor:
         """The position after the latest event that you have read. Pass it as `since` to resume later."""
-        cursor = {topic: dict(offsets) for topic, offsets in self._follower.places.items()}
+        cursor = {topic: dict(offsets) for topic, offsets in self._subscriber.cursors.items()}
         unread = [event for event in self._inbox if isinstance(event, Event)]
         if not unread:
-            self._follower.replaced.clear()
+            self._subscriber.replaced.clear()
         for event in unread:
             offsets = cursor.setdefault(event.topic, {})
-            last = completed_by(offsets, event.partition)
+            last = covering_entry(offsets, event.partition)
             if last:
-                # A `COMPLETE` entry would skip this unread event, so restore the entries that it replaced.
+                # A `COMPLETE` entry marks this partition as fully read, but this event is unread. Restore the earlier
+                # entries that the `COMPLETE` entry replaced.
                 del offsets[last]
-                replaced = self._follower.replaced.get(event.topic, {})
-                offsets.update({each: offset for each, offset in replaced.items() if is_within(each, last)})
+                replaced = self._subscriber.replaced.get(event.topic, {})
+                offsets.update({each: offset for each, offset in replaced.items() if is_covered_by(each, last)})
             offsets[event.partition] = min(offsets.get(event.partition, event.offset), event.offset - 1)
         # Omit partitions that have not been read yet.
         cursor = {topic: {key: offset for key, offset in each.items() if offset} for topic, each in cursor.items()}
@@ -76,19 +77,23 @@ class Subscription:
 
     async def set_presence(self, state: Any) -> None:
         """
-        Sets the state that other members see: any JSON value up to 1 KiB. The client restores it after reconnecting.
+        Sets the state that other members see: any JSON value up to 1 KiB. The client sends the state again after each
+        reconnect.
         """
-        self._check_open()
+        self._raise_if_ended()
         await self._roost.set_presence(self.topic, state)
 
     async def typing(self, is_typing: bool = True) -> None:
-        """Turns the typing indicator on or off. It turns off after 8 seconds, or when you publish to the topic."""
-        self._check_open()
+        """
+        Turns the typing indicator on or off. The indicator also turns off after 8 seconds, or when you publish to the
+        topic.
+        """
+        self._raise_if_ended()
         await self._roost.call("typing", {"topicName": self.topic, "typing": is_typing}, once=True)
 
-    def _check_open(self) -> None:
+    def _raise_if_ended(self) -> None:
         """Raises `CLOSED` if the subscription has ended."""
-        if self._follower.is_ended:
+        if self._subscriber.is_ended:
             raise RoostError("CLOSED", f"The subscription to {self.topic} has ended.")
 
     def __aiter__(self) -> Subscription:

@@ -1,4 +1,4 @@
-"""Keeps the subscriptions on the node (feeds) in sync with the application's subscriptions (followers)."""
+"""Manages the subscriptions on the node, and delivers their messages to the application's subscribers."""
 
 from __future__ import annotations
 
@@ -6,520 +6,585 @@ import json
 from typing import TYPE_CHECKING, Any, Callable
 
 from .errors import RoostError
-from .follower import Copies, Follower, Offsets, is_equal, is_wildcard, offset_in, topic_matches
-from .members import Members
-from .outbox import GUILTY
+from .outbox import MAX_ATTEMPTS
+from .presence import PresenceTracker
+from .subscriber import Copies, Offsets, Subscriber, is_equal, is_wildcard, offset_in, topic_matches
 
 if TYPE_CHECKING:
     from .machine import Machine
 
-#: The maximum number of resume attempts at a node that does not know the topic yet. There are two per second.
-RESUME_ATTEMPTS = 60
+#: The maximum number of attempts to resume after a temporary error, for example if the node does not know the topic
+#: yet. The client tries twice per second.
+MAX_RESUME_ATTEMPTS = 60
 #: Temporary errors, after which the client retries a resume.
-TRANSIENT = ("TOPIC_NOT_FOUND", "RATE_LIMIT_EXCEEDED", "INTERNAL_ERROR", "NOT_REPLICATED", "TIMEOUT")
+TRANSIENT_ERRORS = ("TOPIC_NOT_FOUND", "RATE_LIMIT_EXCEEDED", "INTERNAL_ERROR", "NOT_REPLICATED", "TIMEOUT")
 
 Frame = dict[str, Any]
 
 
-class Feed:
-    """A node's subscription to one topic or wildcard, and the followers that share it."""
+class ServerSubscription:
+    """A subscription on the node, to one topic or wildcard. Several subscribers can share it."""
 
-    def __init__(self, topic: str, group: str | None, members: Members):
+    def __init__(self, topic: str, group: str | None, presence: PresenceTracker):
         self.topic = topic
         self.group = group
-        self.members = members
-        self.followers: dict[Follower, None] = {}  # an ordered set
-        #: Whether a request for this feed is in flight.
+        self.presence = presence
+        self.subscribers: dict[Subscriber, None] = {}  # an ordered set
+        #: Whether a request for this subscription is in flight.
         self.is_busy = False
         #: The options of the last subscribe request, as JSON. None if the node has no subscription.
-        self.plan: str | None = None
-        #: Whether the feed is waiting to retry a failed resume.
-        self.is_waiting = False
-        self.attempts = 0
-        self.strikes = 0
+        self.sent_options: str | None = None
+        #: Whether the subscription is waiting to retry a failed resume.
+        self.is_retry_pending = False
+        self.resume_attempts = 0
+        self.failed_attempts = 0
         self.is_ending = False
 
     @property
-    def is_started(self) -> bool:
-        """Whether any follower has a position to resume from."""
-        return any(each.is_started for each in self.followers)
+    def has_cursor(self) -> bool:
+        """Whether any subscriber has a cursor to resume from."""
+        return any(each.has_cursor for each in self.subscribers)
 
 
 class Subscriptions:
     """
-    Shares one subscription of the node, a *feed*, among all followers of a topic or wildcard.
+    Maps the application's subscribers to subscriptions on the node.
 
-    A node sends each topic once per connection, from one position, even if several feeds match it. A follower that
-    starts elsewhere moves that position for all followers. The client then resubscribes from the earliest position
-    among them, and each follower skips the messages that it has already received.
+    Each `subscribe` call of the application creates a *subscriber*. All subscribers of the same topic or wildcard share
+    one *subscription* on the node. Two subscriptions *overlap* if they may match the same topic, such as `orders/new`
+    and `orders/+`.
+
+    A node keeps only one read position per topic and connection, even if several subscriptions match the topic. When a
+    new subscriber starts from its own cursor, the node therefore moves the position for all subscribers. To repair
+    this, the client subscribes again from the earliest cursor of all subscribers. Each subscriber then skips the
+    messages that it has already received.
     """
 
     def __init__(self, machine: Machine):
         self._machine = machine
-        self.feeds: dict[str, Feed] = {}
-        self._wildcards: dict[str, Feed] = {}
-        #: Whether any feed is waiting to retry a resume.
-        self.is_waiting = False
+        self._subscriptions: dict[str, ServerSubscription] = {}
+        self._wildcards: dict[str, ServerSubscription] = {}
+        #: Whether any subscription is waiting to retry a resume.
+        self.has_pending_retries = False
         self._copies: Copies = {}
-        #: Followers that are waiting for changes to overlapping feeds to finish.
-        self._joining: dict[Follower, None] = {}
-        #: Followers that have left their feed until their readers have caught up.
-        self._paused: dict[Follower, None] = {}
-        #: Feeds to resume once no overlapping feed is busy. A node may process a connection's subscribe requests in any
-        #: order, and the last one determines the topic's position.
-        self._deferred: dict[Feed, None] = {}
-        #: Feeds whose position is correct for only one follower. Their messages are ignored until they are resumed.
-        self._moved: dict[str, None] = {}
+        #: Subscribers that wait to start. A subscriber waits until no overlapping subscription has a request in flight
+        #: or queued.
+        self._queued_subscribers: dict[Subscriber, None] = {}
+        #: Subscribers that were detached from their subscription because the application reads too slowly. They are
+        #: attached again when the application has caught up.
+        self._paused: dict[Subscriber, None] = {}
+        #: Subscriptions that wait to be resumed. Subscribe requests for overlapping subscriptions are sent one at a
+        #: time, because a node may process them in any order, and the last request sets the topic's read position.
+        self._queued_resumes: dict[ServerSubscription, None] = {}
+        #: Subscriptions whose read position on the node was moved for a single new subscriber. Their messages are
+        #: ignored until they resume from the earliest cursor of all subscribers.
+        self._repositioned: dict[str, None] = {}
 
-    def add(self, follower: Follower) -> RoostError | None:
-        """Adds a follower. Returns an error if that is not possible."""
-        topic, group = follower.topic, follower.options.group
+    def add(self, subscriber: Subscriber) -> RoostError | None:
+        """Adds a subscriber. Returns an error if that is not possible."""
+        topic, group = subscriber.topic, subscriber.options.group
         if "," in topic:
             return RoostError("INVALID_MESSAGE", "Topics cannot contain commas.")
-        feed = self.feeds.get(topic)
-        is_followed = feed or any(each.topic == topic for each in self._paused)
-        if (feed and feed.group) or (group and is_followed):
+        subscription = self._subscriptions.get(topic)
+        is_subscribed = subscription or any(each.topic == topic for each in self._paused)
+        if (subscription and subscription.group) or (group and is_subscribed):
             return RoostError("ALREADY_SUBSCRIBED", f"A queue group on {topic} needs its own client.")
-        follower.copies = self._copies
-        self._enter_feed(follower)
-        self._joining[follower] = None
-        self._start_next()
+        subscriber.copies = self._copies
+        self._attach(subscriber)
+        self._queued_subscribers[subscriber] = None
+        self._send_queued_subscribes()
         return None
 
-    def remove(self, follower: Follower, error: RoostError | None = None) -> None:
-        """Ends a follower. `error` is None if the caller ended the subscription."""
-        feed = self.feeds.get(follower.topic)
-        is_joined = feed is not None and follower in feed.followers
-        if not is_joined and follower not in self._paused:
+    def remove(self, subscriber: Subscriber, error: RoostError | None = None) -> None:
+        """Ends a subscriber. `error` is None if the application unsubscribed."""
+        subscription = self._subscriptions.get(subscriber.topic)
+        is_attached = subscription is not None and subscriber in subscription.subscribers
+        if not is_attached and subscriber not in self._paused:
             return
-        self._paused.pop(follower, None)
-        follower.live = False
-        follower.is_ended = True
-        if feed and is_joined:
-            del feed.followers[follower]
-        self._joining.pop(follower, None)
-        self._machine.follower_ended(follower, error)
-        if feed and is_joined:
-            self._left(feed)
+        self._paused.pop(subscriber, None)
+        subscriber.live = False
+        subscriber.is_ended = True
+        if subscription and is_attached:
+            del subscription.subscribers[subscriber]
+        self._queued_subscribers.pop(subscriber, None)
+        self._machine.report_end(subscriber, error)
+        if subscription and is_attached:
+            self._after_detach(subscription)
 
-    def end(self, feed: Feed, error: RoostError | None = None) -> None:
-        """Ends all followers of a feed that the node no longer sends."""
-        feed.is_ending = True
-        feed.plan = None
-        for follower in list(feed.followers):
-            self.remove(follower, error)
+    def end(self, subscription: ServerSubscription, error: RoostError | None = None) -> None:
+        """Ends a subscription and all of its subscribers, without sending an unsubscribe request."""
+        subscription.is_ending = True
+        subscription.sent_options = None
+        for subscriber in list(subscription.subscribers):
+            self.remove(subscriber, error)
 
     def end_all(self) -> None:
-        for feed in list(self.feeds.values()):
-            self.end(feed)
-        for follower in list(self._paused):
-            self.remove(follower)
+        for subscription in list(self._subscriptions.values()):
+            self.end(subscription)
+        for subscriber in list(self._paused):
+            self.remove(subscriber)
 
-    def pause(self, follower: Follower) -> None:
-        """Pauses delivery to a slow reader. `proceed` later resumes from the same position."""
-        if follower.is_ended or follower.is_paused:
+    def pause(self, subscriber: Subscriber) -> None:
+        """Pauses delivery to a slow reader. `unpause` later resumes from the same position."""
+        if subscriber.is_ended or subscriber.is_paused:
             return
-        follower.is_paused = True
-        self._joining.pop(follower, None)
-        if follower.options.presence or follower in self._paused:
-            return  # the connection stays a member of the topic
-        follower.live = False
-        self._paused[follower] = None
-        feed = self.feeds[follower.topic]
-        del feed.followers[follower]
-        self._left(feed)
+        subscriber.is_paused = True
+        self._queued_subscribers.pop(subscriber, None)
+        if subscriber.options.presence or subscriber in self._paused:
+            return  # stay subscribed, so that the connection remains a member of the topic
+        subscriber.live = False
+        self._paused[subscriber] = None
+        subscription = self._subscriptions[subscriber.topic]
+        del subscription.subscribers[subscriber]
+        self._after_detach(subscription)
 
-    def proceed(self, follower: Follower) -> None:
+    def unpause(self, subscriber: Subscriber) -> None:
         """Resumes delivery after the reader has caught up."""
-        if follower.is_ended or not follower.is_paused:
+        if subscriber.is_ended or not subscriber.is_paused:
             return
-        follower.is_paused = follower.live = False
-        self._joining[follower] = None
-        self._start_next()
+        subscriber.is_paused = subscriber.live = False
+        self._queued_subscribers[subscriber] = None
+        self._send_queued_subscribes()
+
+    def store_presence(self, topic: str, state: Any) -> bool:
+        """Stores this client's presence state. Returns True if the subscription is not active yet."""
+        subscription = self._subscriptions.get(topic)
+        if not subscription:
+            return False
+        subscription.presence.state, subscription.presence.has_state = state, True
+        return not any(each.live for each in subscription.subscribers)
 
     def connected(self) -> None:
         """Resumes all subscriptions on a new connection."""
-        self._moved.clear()
-        self._deferred.clear()
-        # Followers that have a position resume with their feed, so they do not need to join again.
-        self._joining = {each: None for each in self._joining if each in self._paused or not each.is_started}
-        for feed in self.feeds.values():
-            feed.is_busy = False
-            feed.plan = None
-            feed.attempts = 0
-        for feed in list(self.feeds.values()):
-            self._joining.update((each, None) for each in feed.followers if not each.is_started)
-            if feed.is_started:
-                self._resume(feed)
-        self._start_next()
+        self._repositioned.clear()
+        self._queued_resumes.clear()
+        # Subscribers that have a cursor resume together with their subscription, so they can leave the queue.
+        self._queued_subscribers = {
+            each: None for each in self._queued_subscribers if each in self._paused or not each.has_cursor
+        }
+        for subscription in self._subscriptions.values():
+            subscription.is_busy = False
+            subscription.sent_options = None
+            subscription.resume_attempts = 0
+        for subscription in list(self._subscriptions.values()):
+            self._queued_subscribers.update((each, None) for each in subscription.subscribers if not each.has_cursor)
+            if subscription.has_cursor:
+                self._resume(subscription)
+        self._send_queued_subscribes()
 
     def disconnected(self) -> None:
-        for feed in self.feeds.values():
-            for follower in feed.followers:
-                follower.live = False
+        for subscription in self._subscriptions.values():
+            for subscriber in subscription.subscribers:
+                subscriber.live = False
 
-    def retry(self) -> None:
+    def retry_resumes(self) -> None:
         """Retries failed resumes. Called twice per second."""
-        self.is_waiting = False
-        for feed in list(self.feeds.values()):
-            if feed.is_waiting:
-                self._resume(feed)
+        self.has_pending_retries = False
+        for subscription in list(self._subscriptions.values()):
+            if subscription.is_retry_pending:
+                self._resume(subscription)
 
     # Frames
 
     def on_event(self, event: Frame) -> None:
-        feed = self.feeds.get(event["topic"])
+        subscription = self._subscriptions.get(event["topic"])
         if "group" in event:
-            for follower in feed.followers if feed else ():
-                self._machine.consume(follower, event)
+            for subscriber in subscription.subscribers if subscription else ():
+                self._machine.consume(subscriber, event)
             return
-        for follower in self._receivers(event["topic"]):
-            gap, is_wanted = follower.accept(event)
+        for subscriber in self._receivers(event["topic"]):
+            gap, should_deliver = subscriber.record_event(event)
             if gap:
-                self._machine.notify(follower, "gap", gap)
-            if is_wanted:
-                self._machine.notify(follower, "event", event)
+                self._machine.deliver(subscriber, "gap", gap)
+            if should_deliver:
+                self._machine.deliver(subscriber, "event", event)
 
     def on_cursor(self, frame: Frame) -> None:
-        for follower in self._receivers(frame["topic"]):
-            follower.advance(frame["topic"], frame["cursor"])
+        for subscriber in self._receivers(frame["topic"]):
+            subscriber.advance(frame["topic"], frame["cursor"])
 
     def on_gap(self, frame: Frame) -> None:
         topic, partition, end = frame["topic"], frame["partition"], frame["to"]
-        for follower in self._receivers(topic):
-            seen = follower.offset(topic, partition)
-            if end > seen:
-                follower.advance(topic, {partition: end})
-                self._machine.notify(follower, "gap", {**frame, "from": max(frame["from"], seen + 1)})
+        for subscriber in self._receivers(topic):
+            last_offset = subscriber.offset(topic, partition)
+            if end > last_offset:
+                subscriber.advance(topic, {partition: end})
+                self._machine.deliver(subscriber, "gap", {**frame, "from": max(frame["from"], last_offset + 1)})
 
     def on_unsubscribed(self, frame: Frame) -> None:
-        """Handles a topic that the node no longer sends, whether it was subscribed to by name or by wildcard."""
+        """
+        Handles a node's notice that it has stopped sending a topic. The client may have subscribed to the topic by name
+        or with a wildcard.
+        """
         topic, code = frame["topic"], frame["code"]
-        feed = self.feeds.get(topic)
+        subscription = self._subscriptions.get(topic)
         if code == "INTERNAL_ERROR":
-            # The node could not read the next messages, so the affected feeds resubscribe.
-            for each in [feed] if feed and feed.group else self._related(topic):
-                each.is_waiting = not each.is_busy
-            self.is_waiting = True
+            # The node could not read the next messages. The client subscribes again to get them.
+            for each in [subscription] if subscription and subscription.group else self._overlapping(topic):
+                each.is_retry_pending = not each.is_busy
+            self.has_pending_retries = True
             return
         for each in self._wildcards.values():
-            for follower in each.followers:
-                follower.topic_ended(topic, self._machine.now)
+            for subscriber in each.subscribers:
+                subscriber.mark_topic_deleted(topic, self._machine.now)
         error = RoostError(code, frame["error"])
-        # If a subscribe is in flight, its response determines whether the feed ends.
-        if feed and not feed.is_busy:
-            self.end(feed, error)
+        # If a request is in flight, wait for its response, which shows whether the topic is still available.
+        if subscription and not subscription.is_busy:
+            self.end(subscription, error)
         elif code == "CONNECTION_LIMIT":
-            self._machine.report(error)
+            self._machine.report_error(error)
 
     def on_presence(self, frame: Frame) -> None:
-        feed = self.feeds.get(frame["topic"])
-        if not feed or feed.members.asked:
+        subscription = self._subscriptions.get(frame["topic"])
+        if not subscription or subscription.presence.list_request:
             return
-        if frame["event"] != "count" and feed.members.is_crowd:
-            self._ask_presence(feed)
+        if frame["event"] != "count" and subscription.presence.is_count_only:
+            self._sync_presence(subscription)
         else:
-            self._notify_all(feed, "presence", feed.members.update(frame["event"], frame["data"]))
+            self._deliver_to_all(subscription, "presence", subscription.presence.update(frame["event"], frame["data"]))
 
     def on_typing(self, frame: Frame) -> None:
-        feed = self.feeds.get(frame["topic"])
-        if not feed:
+        subscription = self._subscriptions.get(frame["topic"])
+        if not subscription:
             return
-        typists = feed.members.typists
+        typists = subscription.presence.typists
         typists.pop(frame["data"]["connection"], None)
         if frame["event"] == "start":
             typists[frame["data"]["connection"]] = frame["data"]
-        self._notify_all(feed, "typing", list(typists.values()))
+        self._deliver_to_all(subscription, "typing", list(typists.values()))
 
     def on_request(self, frame: Frame) -> None:
         """Passes an incoming request to the topic's responder."""
-        feed = self.feeds.get(frame["topic"])
-        responder = next((each for each in feed.followers if each.options.respond), None) if feed else None
+        subscription = self._subscriptions.get(frame["topic"])
+        subscribers = subscription.subscribers if subscription else ()
+        responder = next((each for each in subscribers if each.options.respond), None)
         if responder:
             self._machine.respond(responder, frame)
 
-    def _receivers(self, topic: str) -> list[Follower]:
-        """Returns the followers that currently receive a topic's messages."""
-        if any(topic_matches(each, topic) for each in self._moved):
+    def _receivers(self, topic: str) -> list[Subscriber]:
+        """Returns the subscribers that currently receive a topic's messages."""
+        if any(topic_matches(each, topic) for each in self._repositioned):
             return []
-        named = self.feeds.get(topic)
-        feeds = [feed for feed in self._wildcards.values() if feed is not named and topic_matches(feed.topic, topic)]
+        named = self._subscriptions.get(topic)
+        candidates = [
+            each for each in self._wildcards.values() if each is not named and topic_matches(each.topic, topic)
+        ]
         if named:
-            feeds.insert(0, named)
-        return [each for feed in feeds for each in feed.followers if each.live and not each.is_paused]
+            candidates.insert(0, named)
+        return [
+            each for subscription in candidates for each in subscription.subscribers if each.live and not each.is_paused
+        ]
 
     # Requests to the node
 
-    def _enter_feed(self, follower: Follower) -> Feed:
-        topic = follower.topic
-        feed = self.feeds.get(topic)
-        if not feed:
-            members = Members(lambda connection: connection in self._machine.former)
-            feed = self.feeds[topic] = Feed(topic, follower.options.group, members)
+    def _attach(self, subscriber: Subscriber) -> ServerSubscription:
+        topic = subscriber.topic
+        subscription = self._subscriptions.get(topic)
+        if not subscription:
+            presence = PresenceTracker(lambda connection: connection in self._machine.previous_sessions)
+            subscription = self._subscriptions[topic] = ServerSubscription(topic, subscriber.options.group, presence)
             if is_wildcard(topic):
-                self._wildcards[topic] = feed
-        feed.followers[follower] = None
-        return feed
+                self._wildcards[topic] = subscription
+        subscription.subscribers[subscriber] = None
+        return subscription
 
-    def _left(self, feed: Feed) -> None:
-        """Updates a feed after a follower has left. Removes the feed if it has no followers."""
-        if feed.followers:
-            return self._check(feed)
-        del self.feeds[feed.topic]
-        self._wildcards.pop(feed.topic, None)
-        self._deferred.pop(feed, None)
-        if feed.plan and self._machine.is_connected:
-            self._machine.ask("unsubscribe", {"topicName": feed.topic})
-        was_moved = feed.topic in self._moved
-        self._moved.pop(feed.topic, None)
-        if was_moved or feed.is_busy:
-            self._rewind(feed.topic)
-        self._start_next()
+    def _after_detach(self, subscription: ServerSubscription) -> None:
+        """Updates a subscription after a subscriber has left. Unsubscribes on the node if no subscribers remain."""
+        if subscription.subscribers:
+            return self._resubscribe_if_options_changed(subscription)
+        del self._subscriptions[subscription.topic]
+        self._wildcards.pop(subscription.topic, None)
+        self._queued_resumes.pop(subscription, None)
+        if subscription.sent_options and self._machine.is_connected:
+            self._machine.send_internal("unsubscribe", {"topicName": subscription.topic})
+        was_repositioned = subscription.topic in self._repositioned
+        self._repositioned.pop(subscription.topic, None)
+        if was_repositioned or subscription.is_busy:
+            self._resume_overlapping(subscription.topic)
+        self._send_queued_subscribes()
 
-    def _start_next(self) -> None:
-        """Resumes deferred feeds and starts waiting followers, in order, unless an overlapping feed is busy."""
+    def _send_queued_subscribes(self) -> None:
+        """
+        Sends the queued resumes, and then starts the queued subscribers. An entry stays in its queue while an
+        overlapping subscription has a request in flight.
+        """
         if not self._machine.is_connected:
             return
-        for feed in list(self._deferred):
-            if feed in self._deferred:
-                self._resume(feed)
-        for follower in list(self._joining):
-            if follower not in self._joining:
+        for subscription in list(self._queued_resumes):
+            if subscription in self._queued_resumes:
+                self._resume(subscription)
+        for subscriber in list(self._queued_subscribers):
+            if subscriber not in self._queued_subscribers:
                 continue
-            related = self._related(follower.topic)
-            if any(feed.is_busy or feed.is_waiting or feed in self._deferred for feed in related):
+            overlapping = self._overlapping(subscriber.topic)
+            if any(each.is_busy or each.is_retry_pending or each in self._queued_resumes for each in overlapping):
                 continue
-            del self._joining[follower]
-            self._start(follower)
+            del self._queued_subscribers[subscriber]
+            self._start_subscriber(subscriber)
 
-    def _start(self, follower: Follower) -> None:
-        topic, since = follower.topic, follower.options.since
-        self._paused.pop(follower, None)
-        feed = self._enter_feed(follower)
-        if follower.is_started:
-            return self._resume(feed)
-        is_shared = bool(self._sharing(topic))
+    def _start_subscriber(self, subscriber: Subscriber) -> None:
+        topic, since = subscriber.topic, subscriber.options.since
+        self._paused.pop(subscriber, None)
+        subscription = self._attach(subscriber)
+        if subscriber.has_cursor:
+            return self._resume(subscription)
+        is_shared = bool(self._overlapping_subscribers(topic))
 
-        def refused(error: RoostError) -> None:
-            self.remove(follower, error)
+        def on_error(error: RoostError) -> None:
+            self.remove(subscriber, error)
 
-        def place(cursors: dict[str, Offsets], recovered: bool = True, missed: int = 0) -> None:
+        def set_start_cursor(cursors: dict[str, Offsets], recovered: bool = True, missed: int = 0) -> None:
             for name, cursor in cursors.items():
-                follower.advance(name, cursor)
-            follower.is_started = True
-            follower.recovered, follower.missed = recovered, missed
+                subscriber.advance(name, cursor)
+            subscriber.has_cursor = True
+            subscriber.recovered, subscriber.missed = recovered, missed
 
         if is_shared and since is None and not is_wildcard(topic):
-            # Other followers may still need older messages, so the feed must not move to the newest position.
-            def described(data: Any) -> None:
-                place({topic: data["heads"]})
-                if feed.is_started:
-                    self._resume(feed)
+            # A subscribe without `since` could skip messages that other subscribers still need. Look up the topic's
+            # newest offsets instead, and use them as this subscriber's cursor.
+            def on_topic(data: Any) -> None:
+                set_start_cursor({topic: data["heads"]})
+                if subscription.has_cursor:
+                    self._resume(subscription)
 
-            return self._ask(feed, "get-topic", {"topicName": topic}, refused, described)
+            return self._send_request(subscription, "get-topic", {"topicName": topic}, on_error, on_topic)
 
-        def subscribed(data: Any) -> None:
-            if follower not in feed.followers:
-                return self._rewind(topic)
+        def on_subscribed(data: Any) -> None:
+            if subscriber not in subscription.subscribers:
+                return self._resume_overlapping(topic)
             cursor = data.get("cursor") or {}
-            place(cursor if is_wildcard(topic) else {topic: cursor}, data.get("recovered", True), data.get("missed", 0))
+            set_start_cursor(
+                cursor if is_wildcard(topic) else {topic: cursor}, data.get("recovered", True), data.get("missed", 0)
+            )
             if not is_shared:
-                return self._delivering(feed)
-            self._moved[topic] = None
-            self._resume(feed)
+                return self._mark_live(subscription)
+            self._repositioned[topic] = None
+            self._resume(subscription)
 
-        self._ask(feed, "subscribe", self._plan(feed, since), refused, subscribed)
+        self._send_request(
+            subscription, "subscribe", self._subscribe_options(subscription, since), on_error, on_subscribed
+        )
 
-    def _rewind(self, topic: str) -> None:
-        """Resumes overlapping feeds, because a removed follower may have moved their position."""
+    def _resume_overlapping(self, topic: str) -> None:
+        """
+        Resumes the subscriptions that overlap a topic. This is needed after a subscriber has left, because its
+        subscribe request may have moved the read position on the node.
+        """
         if not self._machine.is_connected:
             return
-        for feed in [each for each in self._related(topic) if each.is_started]:
-            self._moved[feed.topic] = None
-            self._resume(feed)
+        for subscription in [each for each in self._overlapping(topic) if each.has_cursor]:
+            self._repositioned[subscription.topic] = None
+            self._resume(subscription)
 
-    def _resume(self, feed: Feed) -> None:
-        """Resubscribes from the earliest position of all followers that share messages with this feed."""
-        feed.is_waiting = False
-        self._deferred.pop(feed, None)
-        if not feed.is_started:
-            # No remaining follower has a position.
-            if feed.topic in self._moved:
-                del self._moved[feed.topic]
-                self._rewind(feed.topic)
-            return self._start_next()
-        if feed.is_busy or any(each.is_busy for each in self._related(feed.topic)):
-            self._deferred[feed] = None
+    def _resume(self, subscription: ServerSubscription) -> None:
+        """Subscribes again, from the earliest cursor of all subscribers that may receive the same messages."""
+        subscription.is_retry_pending = False
+        self._queued_resumes.pop(subscription, None)
+        if not subscription.has_cursor:
+            # There is nothing to resume, because no remaining subscriber has a cursor.
+            if subscription.topic in self._repositioned:
+                del self._repositioned[subscription.topic]
+                self._resume_overlapping(subscription.topic)
+            return self._send_queued_subscribes()
+        if subscription.is_busy or any(each.is_busy for each in self._overlapping(subscription.topic)):
+            self._queued_resumes[subscription] = None
             return
 
-        def refused(error: RoostError) -> None:
-            if not feed.is_started:
-                return self._resume(feed)
-            if error.code == "CURSOR_TOO_OLD" and self._forget(feed, error):
-                return self._resume(feed)
-            feed.attempts += 1
-            feed.is_waiting = error.code in TRANSIENT and feed.attempts < RESUME_ATTEMPTS
-            if feed.is_waiting:
-                self.is_waiting = True
+        def on_error(error: RoostError) -> None:
+            if not subscription.has_cursor:
+                return self._resume(subscription)
+            if error.code == "CURSOR_TOO_OLD" and self._drop_expired_offsets(subscription, error):
+                return self._resume(subscription)
+            subscription.resume_attempts += 1
+            subscription.is_retry_pending = (
+                error.code in TRANSIENT_ERRORS and subscription.resume_attempts < MAX_RESUME_ATTEMPTS
+            )
+            if subscription.is_retry_pending:
+                self.has_pending_retries = True
             else:
-                self.end(feed, error)
+                self.end(subscription, error)
 
-        def accepted(data: Any) -> None:
-            if feed in self._deferred:
+        def on_success(data: Any) -> None:
+            if subscription in self._queued_resumes:
                 return  # the position changed while the request was in flight
-            self._moved.pop(feed.topic, None)
-            feed.attempts = 0
+            self._repositioned.pop(subscription.topic, None)
+            subscription.resume_attempts = 0
             cursor = data.get("cursor") or {}
-            cursors = cursor if is_wildcard(feed.topic) else {feed.topic: cursor}
-            for follower in feed.followers:
-                if follower in self._machine.unsettled or follower in self._joining:
+            cursors = cursor if is_wildcard(subscription.topic) else {subscription.topic: cursor}
+            for subscriber in subscription.subscribers:
+                if subscriber in self._machine.pending_subscribes or subscriber in self._queued_subscribers:
                     continue
-                for topic, place in cursors.items():
-                    follower.resume(topic, place)
-                follower.recovered, follower.missed = data.get("recovered", True), data.get("missed", 0)
-            self._delivering(feed)
+                for topic, offsets in cursors.items():
+                    subscriber.apply_server_cursor(topic, offsets)
+                subscriber.recovered, subscriber.missed = data.get("recovered", True), data.get("missed", 0)
+            self._mark_live(subscription)
 
-        since = None if feed.group else self._since(feed.topic)
-        self._ask(feed, "subscribe", self._plan(feed, since), refused, accepted)
+        since = None if subscription.group else self._earliest_cursor(subscription.topic)
+        self._send_request(
+            subscription, "subscribe", self._subscribe_options(subscription, since), on_error, on_success
+        )
 
-    def _ask(
+    def _send_request(
         self,
-        feed: Feed,
+        subscription: ServerSubscription,
         method: str,
         attributes: dict[str, Any],
-        refused: Callable[[RoostError], None],
-        accepted: Callable[[Any], None],
+        on_error: Callable[[RoostError], None],
+        on_success: Callable[[Any], None],
     ) -> None:
-        """Sends one request about a feed. The response is ignored if the feed no longer exists."""
-        feed.is_busy = True
+        """
+        Sends a request on behalf of a subscription. If the subscription ends before the response arrives, the response
+        is ignored.
+        """
+        subscription.is_busy = True
         if method == "subscribe":
-            feed.plan = json.dumps(self._plan(feed))
+            subscription.sent_options = json.dumps(self._subscribe_options(subscription))
 
-        def answered(error: RoostError | None, data: Any, strikes: int) -> None:
-            if self.feeds.get(feed.topic) is not feed:
+        def on_response(error: RoostError | None, data: Any, failed_attempts: int) -> None:
+            if self._subscriptions.get(subscription.topic) is not subscription:
                 return
-            feed.is_busy = False
-            feed.strikes = strikes if error and error.code == "DISCONNECTED" else 0
-            if feed.strikes >= GUILTY:
-                self.end(feed, error)
-            if feed.strikes or not self._machine.is_connected:
+            subscription.is_busy = False
+            subscription.failed_attempts = failed_attempts if error and error.code == "DISCONNECTED" else 0
+            if subscription.failed_attempts >= MAX_ATTEMPTS:
+                self.end(subscription, error)
+            if subscription.failed_attempts or not self._machine.is_connected:
                 return  # the client retries after reconnecting
             if error:
-                refused(error)
+                on_error(error)
             else:
-                accepted(data)
-            self._check(feed)
-            self._start_next()
+                on_success(data)
+            self._resubscribe_if_options_changed(subscription)
+            self._send_queued_subscribes()
 
-        self._machine.ask(method, attributes, answered, feed.strikes)
+        self._machine.send_internal(method, attributes, on_response, subscription.failed_attempts)
 
-    def _delivering(self, feed: Feed) -> None:
-        """Marks a feed's followers as active, except those that are still waiting to join at another position."""
-        for follower in feed.followers:
-            if follower.is_started and follower not in self._joining:
-                follower.live = True
-                self._machine.follower_started(follower)
-        if "presence" in self._plan(feed):
-            self._ask_presence(feed)
+    def _mark_live(self, subscription: ServerSubscription) -> None:
+        """
+        Marks the subscribers as active, and completes their `subscribe` calls. Skips subscribers that are still waiting
+        to start.
+        """
+        for subscriber in subscription.subscribers:
+            if subscriber.has_cursor and subscriber not in self._queued_subscribers:
+                subscriber.live = True
+                self._machine.resolve_subscribe(subscriber)
+        if "presence" in self._subscribe_options(subscription):
+            self._sync_presence(subscription)
 
-    def _check(self, feed: Feed) -> None:
-        """Resubscribes if the feed's followers now need different options."""
-        is_started = feed.is_started
-        if not self._machine.is_connected or feed.is_ending or feed.is_busy or (feed.is_waiting and is_started):
+    def _resubscribe_if_options_changed(self, subscription: ServerSubscription) -> None:
+        """Subscribes again if the combined options of the subscribers have changed."""
+        has_cursor = subscription.has_cursor
+        if not self._machine.is_connected or subscription.is_ending or subscription.is_busy:
             return
-        if feed.is_waiting or (is_started and feed.plan != json.dumps(self._plan(feed))):
-            self._resume(feed)
+        if subscription.is_retry_pending and has_cursor:
+            return
+        if subscription.is_retry_pending or (
+            has_cursor and subscription.sent_options != json.dumps(self._subscribe_options(subscription))
+        ):
+            self._resume(subscription)
 
-    def _plan(self, feed: Feed, since: Any = None) -> dict[str, Any]:
-        """Returns the subscribe options that suit all followers of a feed."""
-        every = [follower.options for follower in feed.followers]
-        plan: dict[str, Any] = {"topicName": feed.topic}
+    def _subscribe_options(self, subscription: ServerSubscription, since: Any = None) -> dict[str, Any]:
+        """
+        Returns the options for a subscribe request. They combine the needs of all subscribers that share the
+        subscription.
+        """
+        all_options = [subscriber.options for subscriber in subscription.subscribers]
+        options: dict[str, Any] = {"topicName": subscription.topic}
         if since is not None:
-            plan["since"] = since
-        first = every[0]
+            options["since"] = since
+        first = all_options[0]
         if first.group:
-            plan.update(group=first.group, ack=first.ack)
+            options.update(group=first.group, ack=first.ack)
             if first.ack_timeout is not None:
-                plan["ackTimeout"] = round(first.ack_timeout * 1_000)
-            return plan
-        if first.filters and all(is_equal(each.filters, first.filters) for each in every):
-            plan["filters"] = first.filters
-        if any(each.presence for each in every):
-            plan["presence"] = True
-        if any(each.respond for each in every):
-            plan["respond"] = True
-        return plan
+                options["ackTimeout"] = round(first.ack_timeout * 1_000)
+            return options
+        if first.filters and all(is_equal(each.filters, first.filters) for each in all_options):
+            options["filters"] = first.filters
+        if any(each.presence for each in all_options):
+            options["presence"] = True
+        if any(each.respond for each in all_options):
+            options["respond"] = True
+        return options
 
-    def _related(self, topic: str) -> list[Feed]:
-        """The feeds that may share messages with a topic or wildcard, including its own feed."""
+    def _overlapping(self, topic: str) -> list[ServerSubscription]:
+        """Returns the subscriptions that may overlap a topic or wildcard, including the one for `topic` itself."""
         if is_wildcard(topic):
-            feeds = list(self.feeds.values())
+            candidates = list(self._subscriptions.values())
         else:
-            named = self.feeds.get(topic)
-            feeds = [*([named] if named else []), *self._wildcards.values()]
+            named = self._subscriptions.get(topic)
+            candidates = [*([named] if named else []), *self._wildcards.values()]
 
         def overlaps(other: str) -> bool:
-            are_both_wild = is_wildcard(topic) and is_wildcard(other)
-            return are_both_wild or topic_matches(topic, other) or topic_matches(other, topic)
+            are_both_wildcards = is_wildcard(topic) and is_wildcard(other)
+            return are_both_wildcards or topic_matches(topic, other) or topic_matches(other, topic)
 
-        return [feed for feed in feeds if not feed.group and overlaps(feed.topic)]
+        return [subscription for subscription in candidates if not subscription.group and overlaps(subscription.topic)]
 
-    def _sharing(self, topic: str) -> list[Follower]:
-        """Returns the followers that have a position and may share messages with a topic or wildcard."""
-        return [each for feed in self._related(topic) for each in feed.followers if each.is_started]
+    def _overlapping_subscribers(self, topic: str) -> list[Subscriber]:
+        """Returns the subscribers of all overlapping subscriptions, except subscribers that have no cursor yet."""
+        return [
+            each for subscription in self._overlapping(topic) for each in subscription.subscribers if each.has_cursor
+        ]
 
-    def _since(self, topic_filter: str) -> dict[str, Any]:
-        """Returns the earliest position of all followers of a topic, or of each topic that a wildcard matches."""
-        followers = self._sharing(topic_filter)
+    def _earliest_cursor(self, topic_filter: str) -> dict[str, Any]:
+        """
+        Returns the earliest cursor of all subscribers that receive a topic. For a wildcard, returns one cursor for each
+        matching topic.
+        """
+        subscribers = self._overlapping_subscribers(topic_filter)
 
-        def earliest(topic: str) -> Offsets:
-            places = [each.place(topic) for each in followers if topic_matches(each.topic, topic)]
-            partitions = dict.fromkeys(partition for each in places for partition in each)
-            offsets = {partition: min(offset_in(each, partition) for each in places) for partition in partitions}
-            return {partition: offset for partition, offset in offsets.items() if offset}
+        def earliest_of(topic: str) -> Offsets:
+            cursors = [each.offsets_of(topic) for each in subscribers if topic_matches(each.topic, topic)]
+            partitions = dict.fromkeys(partition for each in cursors for partition in each)
+            lowest = {partition: min(offset_in(each, partition) for each in cursors) for partition in partitions}
+            return {partition: offset for partition, offset in lowest.items() if offset}
 
         if not is_wildcard(topic_filter):
-            return earliest(topic_filter)
-        topics = dict.fromkeys(topic for each in followers for topic in each.places)
-        return {topic: earliest(topic) for topic in topics if topic_matches(topic_filter, topic)}
+            return earliest_of(topic_filter)
+        topics = dict.fromkeys(topic for each in subscribers for topic in each.cursors)
+        return {topic: earliest_of(topic) for topic in topics if topic_matches(topic_filter, topic)}
 
-    def _forget(self, feed: Feed, error: RoostError) -> bool:
-        """Drops the positions that the node has forgotten, and reports them as gaps. Returns whether there were any."""
+    def _drop_expired_offsets(self, subscription: ServerSubscription, error: RoostError) -> bool:
+        """
+        Handles `CURSOR_TOO_OLD`. Removes the partitions that the error names from the subscribers' cursors, and reports
+        a gap for each partition. Returns whether any partition was removed.
+        """
         has_found = False
-        for follower in self._sharing(feed.topic):
-            for topic, place in follower.places.items():
-                for partition in [each for each in place if each in error.message]:
-                    del place[partition]
+        for subscriber in self._overlapping_subscribers(subscription.topic):
+            for topic, offsets in subscriber.cursors.items():
+                for partition in [each for each in offsets if each in error.message]:
+                    del offsets[partition]
                     gap = {"topic": topic, "partition": partition, "reason": error.code}
-                    self._machine.notify(follower, "gap", gap)
+                    self._machine.deliver(subscriber, "gap", gap)
                     has_found = True
         return has_found
 
-    def _ask_presence(self, feed: Feed) -> None:
+    def _sync_presence(self, subscription: ServerSubscription) -> None:
         """
-        Sends this client's state and requests the member list. Runs after each subscribe, because a new connection is a
-        new member.
+        Sends this client's presence state, and requests the member list. Both are needed after each subscribe: a node
+        treats a new connection as a new member, and the list may have changed in the meantime.
         """
-        members, topic = feed.members, {"topicName": feed.topic}
-        if members.typists:
-            members.typists.clear()
-            self._notify_all(feed, "typing", [])
-        if members.has_state:
-            self._machine.ask("set-presence", {**topic, "state": members.state})
-        request = members.asked = object()
+        presence, topic = subscription.presence, {"topicName": subscription.topic}
+        if presence.typists:
+            presence.typists.clear()
+            self._deliver_to_all(subscription, "typing", [])
+        if presence.has_state:
+            self._machine.send_internal("set-presence", {**topic, "state": presence.state})
+        request = presence.list_request = object()
 
-        def answered(error: RoostError | None, data: Any, strikes: int) -> None:
-            if members.asked is not request:
+        def on_response(error: RoostError | None, data: Any, failed_attempts: int) -> None:
+            if presence.list_request is not request:
                 return
-            members.asked = None
+            presence.list_request = None
             if not error:
-                self._notify_all(feed, "presence", members.replace(data.get("members") or [], data["count"]))
+                self._deliver_to_all(
+                    subscription, "presence", presence.replace(data.get("members") or [], data["count"])
+                )
 
-        self._machine.ask("presence", topic, answered)
+        self._machine.send_internal("presence", topic, on_response)
 
-    def _notify_all(self, feed: Feed, kind: str, value: Any) -> None:
+    def _deliver_to_all(self, subscription: ServerSubscription, kind: str, value: Any) -> None:
         if value is None:
             return
-        for follower in feed.followers:
-            if follower.live:
-                self._machine.notify(follower, kind, value)
+        for subscriber in subscription.subscribers:
+            if subscriber.live:
+                self._machine.deliver(subscriber, kind, value)

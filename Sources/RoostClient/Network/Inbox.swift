@@ -2,7 +2,7 @@ import NIOCore
 import Synchronization
 
 /// A subscription's queue of unread messages, and the reader's position.
-package final class Mailbox: Sendable {
+package final class Inbox: Sendable {
     /// The maximum number and total size in bytes of queued items. Above either limit, delivery pauses until the
     /// queue is half empty.
     package static let messageLimit = 10_000
@@ -11,11 +11,11 @@ package final class Mailbox: Sendable {
     fileprivate enum Item {
         case event(Event)
         case gap(Gap)
-        case moved(Movement)
+        case cursorUpdated(CursorUpdate)
     }
 
     fileprivate struct State {
-        var waiting = CircularBuffer<Item>()
+        var unread = CircularBuffer<Item>()
         var byteCount = 0
         var isPaused = false
         var isEnded = false
@@ -26,19 +26,19 @@ package final class Mailbox: Sendable {
         var missed = 0
         var readers: [CheckedContinuation<Void, Never>] = []
 
-        func isFilled(by share: Double) -> Bool {
-            Double(waiting.count) >= Double(messageLimit) * share || Double(byteCount) >= Double(byteLimit) * share
+        func isFilled(by fraction: Double) -> Bool {
+            Double(unread.count) >= Double(messageLimit) * fraction || Double(byteCount) >= Double(byteLimit) * fraction
         }
     }
 
     private let state = Mutex(State())
     private let gaps: AsyncStream<Gap>.Continuation
-    /// Asks the node to resume delivery.
-    private let proceed: @Sendable () -> Void
+    /// Called to resume delivery when the queue has room again.
+    private let unpause: @Sendable () -> Void
 
-    package init(gaps: AsyncStream<Gap>.Continuation, proceed: @escaping @Sendable () -> Void) {
+    package init(gaps: AsyncStream<Gap>.Continuation, unpause: @escaping @Sendable () -> Void) {
         self.gaps = gaps
-        self.proceed = proceed
+        self.unpause = unpause
     }
 
     package var cursors: [String: Offsets] { state.withLock { $0.cursors } }
@@ -51,26 +51,26 @@ package final class Mailbox: Sendable {
     /// Appends a gap. Returns true if delivery must pause because the queue is full.
     func put(_ gap: Gap) -> Bool { put(.gap(gap), size: 0) }
 
-    /// Appends a position change. It takes effect when all items before it are read. Returns true if delivery must
+    /// Appends a cursor update, which takes effect when all earlier items have been read. Returns true if delivery must
     /// pause because the queue is full.
-    package func put(_ movement: Movement) -> Bool {
+    package func put(_ update: CursorUpdate) -> Bool {
         let isApplied = state.withLock { state in
-            if state.waiting.isEmpty { state.cursors.apply(movement) }
-            return state.waiting.isEmpty
+            if state.unread.isEmpty { state.cursors.apply(update) }
+            return state.unread.isEmpty
         }
-        return !isApplied && put(.moved(movement), size: 0)
+        return !isApplied && put(.cursorUpdated(update), size: 0)
     }
 
     private func put(_ item: Item, size: Int) -> Bool {
-        let (readers, hasToPause) = state.withLock { state in
-            state.waiting.append(item)
+        let (readers, shouldPause) = state.withLock { state in
+            state.unread.append(item)
             state.byteCount += size
-            let hasToPause = !state.isPaused && state.isFilled(by: 1)
-            if hasToPause { state.isPaused = true }
-            return (state.takeReaders(), hasToPause)
+            let shouldPause = !state.isPaused && state.isFilled(by: 1)
+            if shouldPause { state.isPaused = true }
+            return (state.removeReaders(), shouldPause)
         }
         for reader in readers { reader.resume() }
-        return hasToPause
+        return shouldPause
     }
 
     func resumed(isRecovered: Bool, missed: Int) {
@@ -85,18 +85,18 @@ package final class Mailbox: Sendable {
     package func end(_ error: RoostError?) {
         let readers = state.withLock { state in
             guard !state.isEnded else { return [CheckedContinuation<Void, Never>]() }
-            if error == nil { state.waiting.removeAll() }
+            if error == nil { state.unread.removeAll() }
             state.isEnded = true
             state.error = error
-            return state.takeReaders()
+            return state.removeReaders()
         }
         for reader in readers { reader.resume() }
     }
 
-    fileprivate enum Found {
+    fileprivate enum ReadResult {
         case event(Event)
         case gap(Gap)
-        case nothing
+        case empty
         case end(RoostError?)
     }
 
@@ -104,16 +104,16 @@ package final class Mailbox: Sendable {
     /// - Throws: the error with which the subscription ended.
     package func next() async throws(RoostError) -> Event? {
         while true {
-            let (found, mayProceed) = state.withLock { ($0.next(), $0.resumeIfHalfEmpty()) }
-            if mayProceed { proceed() }
-            switch found {
+            let (result, shouldUnpause) = state.withLock { ($0.next(), $0.unpauseIfHalfEmpty()) }
+            if shouldUnpause { unpause() }
+            switch result {
             case .event(let event): return event
             case .gap(let gap): gaps.yield(gap)
             case .end(let error):
                 gaps.finish()
                 if let error { throw error }
                 return nil
-            case .nothing:
+            case .empty:
                 await wait()
                 if Task.isCancelled { return nil }
             }
@@ -124,39 +124,39 @@ package final class Mailbox: Sendable {
     private func wait() async {
         await withTaskCancellationHandler {
             await withCheckedContinuation { reader in
-                let isOver = state.withLock { state in
-                    if !state.waiting.isEmpty || state.isEnded || Task.isCancelled { return true }
+                let isReady = state.withLock { state in
+                    if !state.unread.isEmpty || state.isEnded || Task.isCancelled { return true }
                     state.readers.append(reader)
                     return false
                 }
-                if isOver { reader.resume() }
+                if isReady { reader.resume() }
             }
         } onCancel: {
             // Wakes all readers. Those whose tasks are not cancelled wait again.
-            for reader in state.withLock({ $0.takeReaders() }) { reader.resume() }
+            for reader in state.withLock({ $0.removeReaders() }) { reader.resume() }
         }
     }
 }
 
-extension Mailbox.State {
-    fileprivate mutating func takeReaders() -> [CheckedContinuation<Void, Never>] {
+extension Inbox.State {
+    fileprivate mutating func removeReaders() -> [CheckedContinuation<Void, Never>] {
         defer { readers = [] }
         return readers
     }
 
     /// Ends the pause if the queue is more than half empty. Returns true if it ended a pause.
-    fileprivate mutating func resumeIfHalfEmpty() -> Bool {
+    fileprivate mutating func unpauseIfHalfEmpty() -> Bool {
         guard isPaused, !isFilled(by: 0.5) else { return false }
         isPaused = false
         return true
     }
 
     /// Removes and returns the next item.
-    fileprivate mutating func next() -> Mailbox.Found {
-        while let item = waiting.popFirst() {
+    fileprivate mutating func next() -> Inbox.ReadResult {
+        while let item = unread.popFirst() {
             switch item {
-            case .moved(let movement):
-                cursors.apply(movement)
+            case .cursorUpdated(let update):
+                cursors.apply(update)
             case .event(let event):
                 byteCount -= event.json.view.range.count
                 if event.group == nil { cursors[event.topic, default: [:]][event.partition] = event.offset }
@@ -166,15 +166,15 @@ extension Mailbox.State {
                 return .gap(gap)
             }
         }
-        guard isEnded else { return .nothing }
+        guard isEnded else { return .empty }
         defer { error = nil }
         return .end(error)
     }
 }
 
 extension [String: Offsets] {
-    package mutating func apply(_ movement: Movement) {
-        switch movement {
+    package mutating func apply(_ update: CursorUpdate) {
+        switch update {
         case .advanced(let cursors):
             for (topic, offsets) in cursors {
                 self[topic, default: [:]].advance(to: offsets)
@@ -182,7 +182,7 @@ extension [String: Offsets] {
         case .replaced(let topic, let offsets):
             self[topic] = [:]
             self[topic]!.advance(to: offsets)
-        case .forgotten(let topic, let partitions):
+        case .removed(let topic, let partitions):
             for partition in partitions { self[topic]?[partition] = nil }
             if self[topic]?.isEmpty == true { self[topic] = nil }
         }

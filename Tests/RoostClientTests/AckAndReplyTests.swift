@@ -2,7 +2,7 @@ import RoostClient
 import Testing
 
 @Suite("An ack or a reply")
-struct AnswerTests {
+struct AckAndReplyTests {
     /// A machine that is a group member or a responder, with a node that accepts every subscription.
     private struct Client {
         private var machine: Machine
@@ -20,7 +20,7 @@ struct AnswerTests {
             machine = Machine(nodes: [try NodeURL("ws://h:1")], settings: .init()) { 0 }
             var options = SubscriptionOptions(respond: isResponder)
             if !isResponder { (options.group, options.acknowledges) = ("g", true) }
-            try step(.subscribe(CallID(0), FollowerID(0), topic: "t", options))
+            try step(.subscribe(CallID(0), SubscriberID(0), topic: "t", options))
             try connect()
         }
 
@@ -38,7 +38,7 @@ struct AnswerTests {
         mutating func disconnect() throws { try step(.closed(code: 1006, reason: "")) }
 
         mutating func answer(_ call: Int, on connection: Int) throws {
-            try step(.answer(CallID(call), method: method, attributes: [:], connection: connection))
+            try step(.ackOrReply(CallID(call), method: method, attributes: [:], connection: connection))
         }
 
         private mutating func receive(_ text: String) throws { try step(.received(Array(text.utf8))) }
@@ -46,9 +46,9 @@ struct AnswerTests {
         private mutating func step(_ input: Machine.Input) throws {
             for effect in machine.step(at: now, input) {
                 switch effect {
-                case .tell(_, .event(let event)): connection = event.connection
+                case .deliver(_, .event(let event)): connection = event.connection
                 case .respond(_, _, let number): connection = number
-                case .settle(let call, .failure(let error)): errors[call] = error.code
+                case .completeCall(let call, .failure(let error)): errors[call] = error.code
                 case .send(let bytes):
                     let frame = try JSONValue(parsing: String(decoding: bytes, as: UTF8.self))
                     if frame["method"]?.string == method { answersSent += 1 }

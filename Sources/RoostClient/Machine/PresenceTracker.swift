@@ -1,35 +1,36 @@
 import JSON
 
 /// The members of one topic, and which of them are typing.
-struct Members {
+struct PresenceTracker {
     private var order: [String] = []
     private var members: [String: Member] = [:]
     private var count = 0
     private(set) var typists: [Member] = []
     /// The state that this client has set; `nil` if it has set none.
     var state: JSONValue?
-    /// Identifies the in-flight request for the member list. Changes that arrive before the response are ignored,
-    /// because the list includes them.
-    var ticket: Int?
+    /// Identifies the in-flight request for the member list. Updates that arrive before the response are ignored,
+    /// because the list in the response includes them.
+    var listRequest: Int?
 
     /// Whether only the number of members is known, because there are too many.
-    var isCrowd: Bool { count > members.count }
+    var isCountOnly: Bool { count > members.count }
 
-    /// Replaces the member list with the list from the node, and returns the changes. Large topics have only a count.
-    mutating func replace(_ list: [Member], count: Int, former: Set<String>) -> Presence {
-        let now = list.filter { !former.contains($0.connection) }
+    /// Replaces the member list with the list from the node, and returns the changes. For a topic with many members,
+    /// the node sends only their number.
+    mutating func replace(_ list: [Member], count: Int, previousSessions: Set<String>) -> Presence {
+        let current = list.filter { !previousSessions.contains($0.connection) }
         let before = members
-        let left = order.filter { connection in !now.contains { $0.connection == connection } }
-        order = now.map(\.connection)
-        members = Dictionary(now.map { ($0.connection, $0) }) { first, _ in first }
+        let left = order.filter { connection in !current.contains { $0.connection == connection } }
+        order = current.map(\.connection)
+        members = Dictionary(current.map { ($0.connection, $0) }) { first, _ in first }
         return summary(
-            list.isEmpty ? count : members.count, joined: now.filter { before[$0.connection] == nil },
+            list.isEmpty ? count : members.count, joined: current.filter { before[$0.connection] == nil },
             left: left.compactMap { before[$0] },
-            changed: now.filter { each in before[each.connection].map { $0.state != each.state } ?? false })
+            changed: current.filter { each in before[each.connection].map { $0.state != each.state } ?? false })
     }
 
-    /// Applies a change to one member. Returns the change, or `nil` if it was already known.
-    mutating func update(_ event: String, _ data: JSONView, former: Set<String>) -> Presence? {
+    /// Applies one presence update. Returns the changes, or `nil` if the update is ignored.
+    mutating func update(_ event: String, _ data: JSONView, previousSessions: Set<String>) -> Presence? {
         if event == "count" {
             members = [:]
             order = []
@@ -41,7 +42,7 @@ struct Members {
             order.removeAll { $0 == member.connection }
             return summary(members.count, left: [member])
         }
-        guard !former.contains(member.connection) else { return nil }
+        guard !previousSessions.contains(member.connection) else { return nil }
         guard members.updateValue(member, forKey: member.connection) == nil else {
             return summary(members.count, changed: [member])
         }
@@ -50,14 +51,14 @@ struct Members {
     }
 
     /// Records that a member has started or stopped typing.
-    mutating func typing(_ data: JSONView, isTyping: Bool) {
+    mutating func setTyping(_ data: JSONView, isTyping: Bool) {
         let member = Member(data)
         typists.removeAll { $0.connection == member.connection }
         if isTyping { typists.append(member) }
     }
 
     /// Clears all typing indicators. Returns whether anyone was typing.
-    mutating func forgetTypists() -> Bool {
+    mutating func clearTypists() -> Bool {
         defer { typists = [] }
         return !typists.isEmpty
     }

@@ -19,10 +19,11 @@ package struct SubscriptionOptions: Sendable {
     package init(respond: Bool = false) { self.respond = respond }
 }
 
-/// One of the caller's subscriptions. Tracks its position, and decides which incoming messages are new.
-struct Follower {
-    /// How long other nodes may take to learn that a topic was deleted.
-    static let spread = Duration.seconds(60)
+/// The state behind one `subscribe` call of the application. Tracks the cursor, and decides which incoming messages are
+/// new.
+struct Subscriber {
+    /// How long the cursor of a deleted topic is kept. Other nodes may need this long to learn of the deletion.
+    static let deletedTopicTTL = Duration.seconds(60)
 
     let topic: String
     let options: SubscriptionOptions
@@ -30,15 +31,15 @@ struct Follower {
     var isLive = false
     /// Whether delivery is paused, because the reader is too slow.
     var isPaused = false
-    /// Whether there is a position to resume from.
-    var isStarted = false
+    /// Whether the subscriber has a cursor to resume from.
+    var hasCursor = false
     private(set) var cursors: [String: Offsets] = [:]
     /// The cursor that the caller passed as `since`, by topic.
-    private let start: [String: Offsets]
+    private let sinceCursors: [String: Offsets]
     /// The publish times of the messages that this subscription has recently received.
     private var recent = RecentMessages<Date>()
     private var tables: Set<String> = []
-    private var endedTopics: [(topic: String, time: Duration, partitions: [String])] = []
+    private var deletedTopics: [(topic: String, time: Duration, partitions: [String])] = []
 
     init(topic: String, options: SubscriptionOptions) {
         self.topic = topic
@@ -46,9 +47,9 @@ struct Follower {
         let since = options.since?.view
         if isWildcard(topic) {
             let cursors = since?.members().map { ($0.key, $0.value.offsets) } ?? []
-            start = Dictionary(cursors) { first, _ in first }
+            sinceCursors = Dictionary(cursors) { first, _ in first }
         } else {
-            start = [topic: since?.offsets ?? [:]]
+            sinceCursors = [topic: since?.offsets ?? [:]]
         }
     }
 
@@ -59,90 +60,92 @@ struct Follower {
         cursors[topic, default: [:]].advance(to: cursor)
     }
 
-    /// Resets a table's position to the cursor from which the node resumes. Does nothing and returns false for a
-    /// stream.
+    /// Applies the cursor that a node returns when the subscription resumes. Does nothing and returns false unless the
+    /// topic is a table.
     ///
-    /// The position may move back, because the new node may be missing row versions that the previous node already
-    /// delivered. The new node resends those versions once it has them.
-    mutating func resume(_ topic: String, at cursor: Offsets) -> Bool {
+    /// For a table, the node's cursor replaces the subscriber's cursor, which may therefore move back. The reason is
+    /// that this node may still lack row versions that the previous node has already delivered. This node sends those
+    /// versions once it has them.
+    mutating func resetTableCursor(_ topic: String, at cursor: Offsets) -> Bool {
         guard tables.contains(topic) else { return false }
         cursors[topic] = [:]
         cursors[topic]!.advance(to: cursor)
         return true
     }
 
-    /// Records that a topic was deleted. Its position is kept until all nodes know of the deletion. Otherwise a node
-    /// that still has the topic would send it again from the start.
+    /// Records that a topic was deleted. The topic's cursor is kept until all nodes know of the deletion. Without the
+    /// cursor, a node that still has the topic would resend all of its messages.
     ///
-    /// Also discards the positions of topics that were deleted at least `spread` ago, and returns those changes.
-    mutating func topicEnded(_ topic: String, at now: Duration) -> [Movement] {
+    /// Also discards the cursors of topics that were deleted at least `deletedTopicTTL` ago, and returns those changes.
+    mutating func markTopicDeleted(_ topic: String, at now: Duration) -> [CursorUpdate] {
         guard let cursor = cursors[topic] else { return [] }
-        endedTopics.removeAll { $0.topic == topic }
-        endedTopics.append((topic, now, Array(cursor.keys)))
-        let forgotten = endedTopics.prefix { now - $0.time >= Self.spread }
-        endedTopics.removeFirst(forgotten.count)
-        for (topic, _, partitions) in forgotten { forget(partitions, of: topic) }
-        return forgotten.map { .forgotten(topic: $0.topic, partitions: $0.partitions) }
+        deletedTopics.removeAll { $0.topic == topic }
+        deletedTopics.append((topic, now, Array(cursor.keys)))
+        let expired = deletedTopics.prefix { now - $0.time >= Self.deletedTopicTTL }
+        deletedTopics.removeFirst(expired.count)
+        for (topic, _, partitions) in expired { removeOffsets(partitions, of: topic) }
+        return expired.map { .removed(topic: $0.topic, partitions: $0.partitions) }
     }
 
-    mutating func forget(_ partitions: [String], of topic: String) {
+    mutating func removeOffsets(_ partitions: [String], of topic: String) {
         for partition in partitions { cursors[topic]?[partition] = nil }
         if cursors[topic]?.isEmpty == true, topic != self.topic { cursors[topic] = nil }
     }
 
     /// The result of checking a message that has arrived.
-    enum Verdict {
+    enum EventStatus {
         /// The subscription has already received the message.
-        case seen
-        /// The message is new. `gap` describes any messages missing before it, and `isWanted` says whether it matches
-        /// the filters.
-        case new(gap: Gap?, isWanted: Bool)
+        case alreadyReceived
+        /// The message is new. `gap` describes any messages that are missing before it. `shouldDeliver` is true if the
+        /// message matches the filters and is not a duplicate.
+        case new(gap: Gap?, shouldDeliver: Bool)
     }
 
-    /// Checks an event, and advances the position past it. `copies` records the recent messages of all of the client's
-    /// subscriptions, including subscriptions that have ended.
-    mutating func accept(_ event: Event, _ copies: inout RecentMessages<Copies>) -> Verdict {
+    /// Advances the cursor past an event, and returns whether the event is new. `copies` holds the recent messages of
+    /// all subscribers of the client, including subscribers that have ended.
+    mutating func recordEvent(_ event: Event, _ copies: inout RecentMessages<Copies>) -> EventStatus {
         if event.revision != nil {
             // For rows, the node decides which version is current, so offsets are not compared.
             tables.insert(event.topic)
             cursors[event.topic, default: [:]][event.partition] = event.offset
-            return .new(gap: nil, isWanted: wants(event))
+            return .new(gap: nil, shouldDeliver: matchesFilters(event))
         }
-        let seen = offset(event.topic, event.partition)
-        guard event.offset > seen else { return .seen }
+        let lastOffset = offset(event.topic, event.partition)
+        guard event.offset > lastOffset else { return .alreadyReceived }
         cursors[event.topic, default: [:]][event.partition] = event.offset
         var gap: Gap?
-        if event.offset > seen + 1 {
+        if event.offset > lastOffset + 1 {
             gap = Gap(
-                topic: event.topic, partition: event.partition, reason: "unannounced", first: seen + 1,
+                topic: event.topic, partition: event.partition, reason: "unannounced", first: lastOffset + 1,
                 last: event.offset - 1)
         }
-        return .new(gap: gap, isWanted: wants(event) && !isRepeated(event, &copies))
+        return .new(gap: gap, shouldDeliver: matchesFilters(event) && !isDuplicate(event, &copies))
     }
 
     /// Whether a copy of this message has already arrived from another partition. If not, records the message.
     ///
-    /// If a node fails before it has replicated a message, the publisher sends the message again to another node. A
-    /// subscriber that also fails over to that node can receive both copies, and no node can detect this.
-    private mutating func isRepeated(_ event: Event, _ copies: inout RecentMessages<Copies>) -> Bool {
-        guard let digest = event.repeatDigest else { return false }
+    /// A node can fail after it has delivered a message, but before it has replicated the message. The publisher then
+    /// resends the message to a second node. The second node has never seen the message, so only the client can detect
+    /// the duplicate.
+    private mutating func isDuplicate(_ event: Event, _ copies: inout RecentMessages<Copies>) -> Bool {
+        guard let digest = event.duplicateKey else { return false }
         let time = event.timestamp
-        if let earlier = recent[digest], time.isNear(earlier) { return true }
+        if let earlier = recent[digest], time.isInDuplicateWindow(of: earlier) { return true }
         var known = copies[digest] ?? Copies(time: time)
-        if !time.isNear(known.time) { known = Copies(time: time) }
-        // If another copy is at or before the caller's `since` cursor, the caller already received the message in an
-        // earlier subscription.
-        let start = start[event.topic] ?? [:]
-        if known.cursors.contains(where: { $0.value <= start.offset(of: $0.key) }) { return true }
+        if !time.isInDuplicateWindow(of: known.time) { known = Copies(time: time) }
+        // If another copy is at or before the `since` cursor, the application has already received the message through
+        // an earlier subscriber.
+        let sinceCursor = sinceCursors[event.topic] ?? [:]
+        if known.cursors.contains(where: { $0.value <= sinceCursor.offset(of: $0.key) }) { return true }
         known.cursors[event.partition] = event.offset
         copies[digest] = known
         recent[digest] = time
         return false
     }
 
-    /// Whether an event matches this subscription's filters. The connection also receives events for other
-    /// subscriptions to the topic.
-    private func wants(_ event: Event) -> Bool {
+    /// Whether an event matches this subscriber's filters. The client must check the filters itself, because the
+    /// connection also receives the events that other subscribers want.
+    private func matchesFilters(_ event: Event) -> Bool {
         options.filters.allSatisfy { key, value in
             if key == "EventType" { return value.string == event.name }
             return event.data[key] == value
@@ -157,7 +160,7 @@ struct Copies {
     var cursors: Offsets = [:]
 }
 
-/// A bounded cache with one value per recent message, keyed by ``Event/repeatDigest``. Covers only messages with an id.
+/// A bounded cache with one value per recent message, keyed by ``Event/duplicateKey``. Covers only messages with an id.
 struct RecentMessages<Value> {
     /// The maximum number of entries. The oldest entry is evicted first.
     private static var limit: Int { 10_000 }
@@ -177,7 +180,7 @@ struct RecentMessages<Value> {
 
 extension Event {
     /// A hash shared by all copies of a message; `nil` if the publisher set no message id.
-    fileprivate var repeatDigest: Int? {
+    fileprivate var duplicateKey: Int? {
         guard let messageID else { return nil }
         var hasher = Hasher()
         hasher.combine(topic)
@@ -195,5 +198,5 @@ extension Event {
 
 extension Date {
     /// Whether two publish times are within the nodes' deduplication window (5 minutes) of each other.
-    fileprivate func isNear(_ other: Date) -> Bool { abs(timeIntervalSince(other)) <= 300 }
+    fileprivate func isInDuplicateWindow(of other: Date) -> Bool { abs(timeIntervalSince(other)) <= 300 }
 }

@@ -1,0 +1,39 @@
+import JSON
+
+/// A subscription on the node, to one topic or wildcard. Several subscribers can share it.
+struct ServerSubscription {
+    /// Distinguishes this subscription from earlier ones for the same topic.
+    let number: Int
+    let topic: String
+    let group: String?
+    var subscribers: [SubscriberID] = []
+    var presence = PresenceTracker()
+    /// Whether a ``SubscriptionRequest`` for this subscription is in flight.
+    var isBusy = false
+    /// The encoded options of the last subscribe request, used to detect when the options change. `nil` if the client
+    /// is not subscribed on the node.
+    var sentOptions: [UInt8]?
+    /// Whether a resume has failed and will be retried.
+    var isRetryPending = false
+    /// How many times a resume has failed at the current node.
+    var resumeAttempts = 0
+    /// How many connections have dropped while a request for this subscription was in flight.
+    var failedAttempts = 0
+    var isEnding = false
+}
+
+/// A request on behalf of a ``ServerSubscription``: either a subscribe, or a query for the topic's newest offsets.
+struct SubscriptionRequest {
+    enum Purpose {
+        /// A subscriber's first subscribe. `isShared` is true if other subscribers may receive the same messages.
+        case start(SubscriberID, isShared: Bool)
+        /// Gets the topic's newest offsets, for a subscriber that wants only new messages.
+        case getNewestCursor(SubscriberID)
+        /// Subscribes again, from the earliest cursor of all subscribers.
+        case resume
+    }
+
+    let topic: String
+    let subscriptionNumber: Int
+    let purpose: Purpose
+}
