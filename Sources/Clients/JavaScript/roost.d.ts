@@ -1,4 +1,7 @@
-/** A position in a topic: `{partition: last offset read}`. For a wildcard: `{topic: {partition: offset}}`. */
+/**
+ * A position in a topic: `{partition: last offset read}`. A partition is the part of a topic that one node has written.
+ * The cursor of a wildcard has one position for each topic: `{topic: {partition: offset}}`.
+ */
 export type Cursor = Record<string, number> | Record<string, Record<string, number>>;
 
 /** Where a subscription or a page of history begins. */
@@ -20,7 +23,7 @@ export interface RoostEvent<Data = any> {
   offset: number;
   /** ISO 8601 in UTC. */
   timestamp: string;
-  /** The id of the publisher's session, or `database`. */
+  /** The id of the publisher's session, or the string `database` if the message describes a change in a database. */
   source: string;
   /** The user who published the message. Absent if the publisher was not logged in. */
   user?: string;
@@ -65,7 +68,10 @@ export interface Presence<State = any> {
 export interface SubscribeOptions<Data = any> {
   /** Where to start. By default, you receive only new messages. */
   since?: Since;
-  /** The required values of `EventType` (the event name) or of top-level message fields. All filters must match. */
+  /**
+   * Delivers only messages that match all of these values. The key `EventType` matches the event name. Any other key
+   * matches a top-level field of the message.
+   */
   filters?: Record<string, unknown>;
   onEvent?(event: RoostEvent<Data>, subscription: Subscription): void;
   onGap?(gap: Gap, subscription: Subscription): void;
@@ -82,13 +88,16 @@ export interface SubscribeOptions<Data = any> {
 export interface PublishOptions {
   /** The acknowledgement level to wait for. Default: `accepted`. With `none`, the node sends no acknowledgement. */
   ack?: "none" | "accepted" | "stored" | "replicated";
-  /** The id used to detect duplicates. Default: a random id. Set it to retry safely after your process restarts. */
+  /**
+   * The id that is used to detect duplicates. Default: a random id. Set your own id if you may publish the same message
+   * again after your process restarts.
+   */
   messageId?: string;
   event?: string;
   key?: string;
   /** Milliseconds after which the message is no longer delivered. */
   ttl?: number;
-  /** Publishes a string as plain text, or as the bytes that it encodes in base64. */
+  /** With `text`, publishes a string as plain text. With `base64`, decodes the string and publishes the bytes. */
   encoding?: "text" | "base64";
   headers?: Record<string, string>;
   /** The id of a session that must not receive the message. */
@@ -134,8 +143,10 @@ export interface RoostOptions {
   nodes?: string | string[];
   /**
    * A JSON Web Token, or a function that fetches one. The client sends the token in its first message, never in the
-   * URL. If the function fails, the client calls it again later. Pending calls keep waiting if the client has been
-   * connected before. Otherwise, they fail with `AUTH_FAILED`.
+   * URL.
+   *
+   * If the function fails, the client calls it again later. Pending calls keep waiting if the client has been connected
+   * before. If it has never been connected, they fail with `AUTH_FAILED`.
    */
   token?: string | (() => string | undefined | Promise<string | undefined>);
   /** The WebSocket constructor. Default: the global `WebSocket` if it exists, otherwise the `ws` package. */
@@ -157,7 +168,10 @@ export interface RoostEvents {
   /** A connection closed, or a connection attempt failed. `node` is absent if no session had started. */
   disconnected: { code: number; reason: string; node?: string; url: string; retryInMs?: number };
   gap: Gap;
-  /** The token expires in 30 seconds. If `token` is a function, the client calls it. Otherwise, call `setToken`. */
+  /**
+   * The token expires in 30 seconds. If `token` is a function, the client calls the function. If `token` is a string,
+   * you must call `setToken`.
+   */
   expiring: { expiresAt: string };
   /**
    * A background error: a node refused the token, a subscription without `onEnd` failed, or one of your listeners
@@ -180,16 +194,31 @@ export class Subscription {
   readonly topic: string;
   /** Whether a node is currently delivering messages to this subscription. */
   readonly live: boolean;
-  /** Whether no messages were lost when the subscription last started or resumed. `missed` counts the lost ones. */
+  /**
+   * `recovered` is true if no messages were lost when the subscription last started or resumed. `missed` counts the
+   * lost messages.
+   */
   readonly recovered: boolean;
   readonly missed: number;
-  /** The position after the latest event, even inside its `onEvent` call. Pass it as `since` to resume later. */
+  /**
+   * The position after the latest event. Inside `onEvent`, it already includes the current event. Pass it as `since` to
+   * resume later.
+   */
   readonly cursor: Cursor;
-  /** Ends the subscription and stops its callbacks. Never fails. The other methods then fail with `CLOSED`. */
+  /**
+   * Ends the subscription and stops its callbacks. Never fails. Afterwards, `setPresence` and `typing` fail with
+   * `CLOSED`.
+   */
   unsubscribe(): Promise<void>;
-  /** Sets the state that other members see: any JSON value up to 1 KiB. The client restores it after reconnecting. */
+  /**
+   * Sets the state that other members see: any JSON value up to 1 KiB. The client sends the state again after each
+   * reconnect.
+   */
   setPresence(state: unknown): Promise<void>;
-  /** Turns the typing indicator on or off. It turns off after 8 seconds, or when you publish to the topic. */
+  /**
+   * Turns the typing indicator on or off. The indicator also turns off after 8 seconds, or when you publish to the
+   * topic.
+   */
   typing(isTyping?: boolean): Promise<void>;
 }
 
@@ -239,7 +268,10 @@ export class Roost {
   request<Reply = any>(
     topic: string, message: unknown, options?: { timeout?: number; onReply?(reply: Reply): void },
   ): Promise<Reply>;
-  /** Answers a topic's requests with the result or error of `onRequest`. Call `reply` to send partial replies. */
+  /**
+   * Calls `onRequest` for each request on a topic. Its return value is the last reply. If it throws, the request fails.
+   * To send partial replies first, call `request.reply`.
+   */
   respond(
     topic: string,
     onRequest: (

@@ -38,7 +38,7 @@ public struct Event: Sendable {
     public var id: String { text("id") ?? "" }
     /// When the message was published.
     public var timestamp: Date { text("timestamp").flatMap { Date(roost: $0) } ?? .distantPast }
-    /// The session that published the message, or `database`.
+    /// The id of the publisher's session, or the string `database` if the message describes a change in a database.
     public var source: String { text("source") ?? "" }
     /// The user who published the message; empty if anonymous.
     public var user: String { text("user") ?? "" }

@@ -81,7 +81,8 @@ export class Subscriber {
   }
 
   /**
-   * The position after the latest event, even inside that event's `onEvent` call. Pass it as `since` to resume later.
+   * The position after the latest event. Inside `onEvent`, it already includes the current event. Pass it as `since` to
+   * resume later.
    */
   get cursor() {
     if (!isWildcard(this.topic)) return { ...this.offsetsOf(this.topic) };

@@ -92,8 +92,10 @@ class Roost:
         | `connected` | the `Session` |
         | `disconnected` | the `Disconnection` |
         | `gap` | a `Gap` of any subscription |
-        | `expiring` | the token's expiry time, sent 30 seconds ahead. If `token` is a function, the client calls it |
+        | `expiring` | the token's expiry time. Emitted 30 seconds before that time |
         | `error` | a background error, or an exception from one of your callbacks. Logged if there is no listener |
+
+        If `token` is a function, the client renews the token itself after `expiring`.
         """
         return self._listeners.add(name, listener)
 

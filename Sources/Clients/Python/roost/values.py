@@ -7,7 +7,8 @@ from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass
 from typing import Any, Callable, Union
 
-#: A position in a topic: `{partition: last offset read}`. For a wildcard: `{topic: {partition: offset}}`.
+#: A position in a topic: `{partition: last offset read}`. A partition is the part of a topic that one node has written.
+#: The cursor of a wildcard has one position for each topic: `{topic: {partition: offset}}`.
 Cursor = dict[str, Any]
 #: Where a subscription or a page of history starts: `"beginning"`, a cursor, `{"last": 50}`, or
 #: `{"time": "2026-01-31T12:00:00Z"}`.
@@ -30,7 +31,7 @@ class Event:
     offset: int
     #: ISO 8601 in UTC.
     timestamp: str
-    #: The id of the publisher's session, or `database`.
+    #: The id of the publisher's session, or the string `database` if the message describes a change in a database.
     source: str = ""
     #: The user who published the message. Empty if the publisher was not logged in.
     user: str = ""
