@@ -1,8 +1,8 @@
-/// Reads bytes as a stream of frames, as a whole and in pieces, and traps if the results differ. For fuzzers and
-/// property tests.
+/// A test for fuzzers: parses the bytes as WebSocket frames, once as a whole and once in pieces. Traps if the two
+/// results differ.
 ///
-/// The first byte selects the role, whether compression is enabled, and the size of the pieces. The message limit is
-/// 4 KiB. The same bytes are also parsed as an HTTP head and as a compressed message. Finally, they are compressed and
+/// The first byte selects the role, whether compression is enabled, and the size of the pieces. The message limit is 4
+/// KiB. The same bytes are also parsed as an HTTP head and as a compressed message. Finally, they are compressed and
 /// decompressed again.
 package func fuzzWebSocket(_ bytes: UnsafeRawBufferPointer) {
     guard let choice = bytes.first else { return }
@@ -49,7 +49,7 @@ private func outcome(
 /// Checks that a compressed message gives the same result in one frame and in fragments, and that our own compressed
 /// messages can be read.
 private func fuzzCompressed(_ bytes: [UInt8], pieces: Int) {
-    // Skip longer inputs. They could hit the size limit before another error is found, so the results could differ.
+    // Skip inputs above the size limit. The whole and the fragmented message could then fail with different errors.
     guard bytes.count <= fuzzLimit else { return }
     var whole: [UInt8] = []
     FrameEncoder.frame(.binary, isCompressed: true, bytes[...], into: &whole)

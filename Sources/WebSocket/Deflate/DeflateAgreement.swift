@@ -60,9 +60,10 @@ package enum DeflateWindow: UInt8, Sendable, CaseIterable {
     /// 4 KiB, used for every client that accepts this size. Most chat messages are shorter than 4 KiB, and a larger
     /// window makes compression slower.
     case standard = 12
-    /// 512 bytes (9 bits), for clients whose window is smaller than 4 KiB. A client may ask for as little as 256 bytes
-    /// (8 bits), which zlib does not support. Using 9 bits is safe even for that client, because zlib's back-references
-    /// then reach at most 250 bytes (`MAX_DIST` in deflate.h).
+    /// 512 bytes, for clients that ask for a window below 4 KiB.
+    ///
+    /// A client may even ask for 256 bytes, a size that zlib does not support. This window is still safe for that
+    /// client: with a 512-byte window, zlib refers back at most 250 bytes (`MAX_DIST` in deflate.h).
     case narrow = 9
 
     /// Selects the largest window that fits within the client's window of `bits` bits.

@@ -4,9 +4,8 @@ import CZlib
 ///
 /// Needs about 40 KiB of memory after the first message. A node has one deflater for each event loop and window.
 package struct Deflater: ~Copyable {
-    /// zlib's compression level, 1 to 9. For JSON messages of 250 to 2,000 bytes, level 4 is as fast as level 1, and
-    /// its output is at most 1 % larger than that of level 6. For longer messages, level 5 and higher can take twice as
-    /// long.
+    /// zlib's compression level, 1 to 9. Level 4 is a good compromise: on JSON messages of 250 to 2,000 bytes, it is as
+    /// fast as level 1 and compresses within 1 % of level 6. On longer messages, higher levels can take twice as long.
     static let level: Int32 = 4
     /// zlib's memory level, 1 to 9. Level 5 has a hash table of 4,096 entries, which is cleared for each message. With
     /// zlib's default level of 8, a message of 300 bytes takes a third longer.

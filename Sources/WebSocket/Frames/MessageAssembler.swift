@@ -129,8 +129,9 @@ package struct MessageAssembler: ~Copyable {
         guard header.payloadCount <= room else { throw .messageTooLarge(limit: messageLimit) }
     }
 
-    /// The maximum compressed size of a message. It allows 9 bits for each byte, because that is the longest fixed code
-    /// for a byte in deflate (RFC 1951 §3.2.6). It adds some bytes for the ends of blocks.
+    /// The maximum size of a compressed message. Compression can make data larger: deflate's fixed codes use up to 9
+    /// bits for a byte (RFC 1951 §3.2.6). So the limit is 9/8 of `messageLimit`, plus some bytes for the ends of
+    /// blocks.
     static func compressedLimit(_ messageLimit: Int) -> Int { messageLimit &+ messageLimit / 8 &+ 1_024 }
 
     /// Processes a complete frame that is a whole message or a control frame. Copies its payload once.

@@ -96,11 +96,10 @@ struct OpenMessage: ~Copyable {
 }
 
 extension [UInt8] {
-    /// Grows the buffer if it is too small.
+    /// Makes room for `added` more bytes.
     ///
-    /// The new capacity is normally twice the needed size. It is less if the `expected` remaining bytes need less room.
-    /// But it is always at least 25 % above the needed size. Otherwise, a message of many small fragments would be
-    /// copied for each fragment.
+    /// The buffer grows to twice the needed size, or less if that is enough for the `expected` bytes. It always gets at
+    /// least 25 % of spare room, so that a message of many small fragments is not copied for each fragment.
     mutating func makeRoom(for added: Int, expecting expected: Int) {
         let needed = count + added
         guard capacity < needed else { return }

@@ -13,8 +13,8 @@ struct HeadLines {
             guard bytes.count < limit else { throw .tooLarge(limit: limit) }
             return nil
         }
-        // Returns nil if a carriage return is not followed by a line feed. The search for a carriage return needs no
-        // bounds check, because the head ends with an empty line.
+        // Returns the line that starts at `start`; nil if the line's CR is not followed by LF. The search for the CR
+        // needs no bounds check, because the head ends with CRLF.
         func line(at start: Int) -> Slice<UnsafeRawBufferPointer>? {
             var end = start
             while bytes[end] != 0x0D { end += 1 }

@@ -25,8 +25,8 @@ package struct RequestFraming: Sendable {
         case unclear
     }
 
-    /// Why the last request is invalid. The value is `nil` if the request is valid, or if only the end of its body is
-    /// ambiguous.
+    /// What is wrong with the head of the last request; `nil` if the head is valid. An error in a chunked body is not
+    /// reported here.
     package private(set) var problem: RequestProblem?
 
     private let headLimit: Int
