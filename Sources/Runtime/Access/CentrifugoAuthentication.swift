@@ -22,8 +22,9 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
     func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]? {
         let node = node.value
         if settings.usesRoles, node.ignoresTokens {
-            // This node has no authentication. If anonymous clients are admins, forged claims give no extra rights. In
-            // that case, accept the claims without verifying them, so that an existing application runs unchanged.
+            // This node has no authentication, so it cannot verify the token. If anonymous clients are admins anyway, a
+            // forged token gives no extra rights. Then use the token's claims unverified, so that an existing
+            // Centrifugo application runs unchanged.
             let parts = token.utf8.split(separator: UInt8(ascii: "."), maxSplits: 3)
             return node.anonymousRole == AccessPolicy.admin && parts.count == 3 ? base64URLDecode(parts[1]) : nil
         }

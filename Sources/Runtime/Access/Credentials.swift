@@ -5,7 +5,7 @@ import Model
 package struct Credentials: Sendable, Equatable {
     /// The token from `Authorization: Bearer` or `?token=`.
     package var token: String?
-    /// The token from the cookie. Browsers send the cookie regardless of which page makes the request.
+    /// The token from the cookie. Browsers send the cookie even if a page of another website makes the request.
     package var cookie: String?
     /// The `Origin` header: the page that makes the request.
     package var origin: String?
@@ -49,9 +49,8 @@ package struct Authentication: Sendable {
         anonymous = anonymousRole.map { Principal(user: "", roles: [$0]) }
     }
 
-    /// Whether all clients are anonymous because no authentication is configured.
-    ///
-    /// Many clients send a token even if the server needs none, so such a node ignores tokens.
+    /// Whether the node ignores tokens. It does so if no authentication is configured, because many clients send a
+    /// token even to a server that needs none. All clients are then anonymous.
     package var ignoresTokens: Bool { anonymousRole != nil && !verifier.canVerify }
 
     /// Authenticates a token that a client sends after the connection was opened.

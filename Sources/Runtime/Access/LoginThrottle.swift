@@ -7,7 +7,7 @@ import Model
 /// failures cause no delay. After those, each failure doubles the delay. An attempt that comes too early is refused
 /// without checking the password, and is not counted.
 package struct LoginThrottle: Sendable {
-    /// Delays begin once an address has sent this many wrong passwords for the same user.
+    /// Delays begin once an address has sent this many wrong passwords for one user name.
     package static let freeAttemptsForUser = 5
     /// Delays begin once an address has sent this many wrong passwords in total. This limit is higher than the limit
     /// per user, because many people can share an address.
@@ -52,8 +52,8 @@ package struct LoginThrottle: Sendable {
         let keys = [Key.address(address), .user(user, address)]
         let blocked = keys.map { failures($0).blocked }.max() ?? .zero
         guard blocked <= now else { return blocked - now }
-        // If this attempt is subject to delays, start the next delay before checking this password. Otherwise parallel
-        // attempts would bypass the delay.
+        // If earlier failures already require a delay between attempts, start that delay now, without waiting for the
+        // password check. Otherwise an attacker could try many passwords in parallel.
         for key in keys where failures(key).count >= key.freeAttempts { block(key, at: now) }
         return nil
     }

@@ -64,7 +64,7 @@ final class PublicKey: @unchecked Sendable {
         return isGenuine
     }
 
-    /// The parts of a key that are read from a file or set from a JSON Web Key.
+    /// Tells OpenSSL which parts of a key to load: the public key and its parameters.
     private static let publicParts = OSSL_KEYMGMT_SELECT_PUBLIC_KEY | OSSL_KEYMGMT_SELECT_ALL_PARAMETERS
 
     private static func read(pem text: [UInt8]) -> OpaquePointer? {

@@ -27,7 +27,8 @@ package enum TokenAlgorithm: String, CaseIterable, Sendable {
         }
     }
 
-    /// The algorithm that represents this kind of key: HS256 for HMAC, RS256 for RSA, otherwise the algorithm itself.
+    /// The algorithm that stands for all algorithms with the same kind of key. For example, HS256, HS384 and HS512 all
+    /// give HS256. All RSA algorithms give RS256. Every other algorithm gives itself.
     var family: TokenAlgorithm {
         switch self {
         case .hs256, .hs384, .hs512: .hs256
@@ -55,7 +56,7 @@ package enum AccessFileError: Error, Equatable, Sendable, CustomStringConvertibl
     case secretTooShort(path: String, bytes: Int)
     /// The file is neither a public key in PEM nor a JSON Web Key Set.
     case keyUnknown(path: String)
-    /// No key of the set has a `kid` and one of the algorithms above.
+    /// The JSON Web Key Set has no usable key. A key needs a `kid` and a supported algorithm (``TokenAlgorithm``).
     case keySetEmpty(path: String)
     /// A line of a users file is malformed.
     case lineInvalid(path: String, line: Int)

@@ -31,8 +31,8 @@ struct TokenClaims {
     /// Checks `exp` and `nbf` against the current time `wall`, and returns the principal. A token without `exp` does
     /// not expire.
     ///
-    /// - Parameter defaultRole: the role of a token without the claim `roles`. A token whose `roles` is an empty list
-    ///   gets no role.
+    /// - Parameter defaultRole: the role to use if the claim `roles` is missing. It is not used if `roles` is an empty
+    ///   list.
     func principal(at wall: WallTime, defaultRole: String) throws(Refusal) -> Principal {
         guard let user = fields[0]?.string, !user.isEmpty else {
             throw .authenticationFailed("the token has no \"sub\"")
@@ -86,7 +86,8 @@ struct TokenClaims {
         }
     }
 
-    /// Parses the filters of one action. A missing list allows nothing.
+    /// Parses the topic filters that the token lists for one action, such as `read`. A missing list counts as an empty
+    /// list, which allows nothing.
     private func filters(_ view: JSONView?) throws -> [TopicFilter] {
         guard let view else { return [] }
         return try strings(view, "topics").map { try TopicFilter($0) }

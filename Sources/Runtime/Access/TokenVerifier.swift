@@ -89,8 +89,8 @@ package struct TokenVerifier: Sendable {
                 }
                 return (key, algorithm)
             }
-            // The token's `kid` is unknown. Refuse the token if any key for this algorithm has a `kid`. Otherwise fall
-            // back to a key without one.
+            // No key has the token's `kid`. If the node's keys for this algorithm have no `kid` at all, ignore the
+            // token's `kid`. Otherwise refuse the token.
             guard !keys.contains(where: { $0.identifier != nil && $0.allows(algorithm) }) else {
                 throw .authenticationFailed("the token's kid is unknown")
             }

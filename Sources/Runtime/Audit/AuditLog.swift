@@ -20,11 +20,11 @@ package final class AuditLog: Sendable {
     private let quota = Mutex(AuditQuota())
     private let early = Mutex<EarlyEntries?>(nil)
 
-    /// The entries written since this node created the topic.
+    /// Copies of the first audit entries, kept in case they must be written again.
     ///
-    /// The cluster may have deleted an earlier `$audit` topic, and a node that has just started may not know this yet.
-    /// When the node learns of the deletion, the deletion also removes the topic that the node has just created. The
-    /// entries must then be written again.
+    /// A node that has just started may not know yet that the cluster has deleted `$audit`. The node creates the topic
+    /// and writes entries to it. When the node later learns of the deletion, it deletes the topic, and those entries
+    /// are lost.
     private struct EarlyEntries {
         static let countLimit = 1_000
         static let timeLimit: Duration = .seconds(600)
@@ -44,16 +44,18 @@ package final class AuditLog: Sendable {
     package func record(_ entry: AuditEntry) {
         let now = clock()
         let text = entry.text(at: now, node: node)
-        // The quota applies only to clients. Entries from the node itself, such as changes to users and roles, are
-        // exempt.
+        // The audit quota limits how many entries a client can cause. It does not apply to the node's own entries, such
+        // as those about changed users and roles.
         let isRecorded =
             entry.address == nil
             || quota.withLock { $0.admits(entry.action.kind, bytes: text.count, by: entry.user, at: now) }
         if isRecorded { write(entry, text, at: now) }
     }
 
-    /// Writes a summary for each user who exceeded the audit quota, if summaries are due. Also rewrites entries that
-    /// were lost (see `EarlyEntries`). Call this once per second.
+    /// Does the periodic work of the audit log. Call it once per second.
+    ///
+    /// If a user has caused more entries than the quota allows, the extra actions were only counted. This method writes
+    /// those counts when they are due. It also writes lost entries again (see `EarlyEntries`).
     ///
     /// - Parameter isLast: whether the node is stopping.
     package func update(isLast: Bool = false) {

@@ -43,8 +43,8 @@ package struct CentrifugoConfiguration: Sendable {
         try file.refuseUnsupported()
     }
 
-    /// Reserves the topics of Pusher apps, so that Centrifugo's namespace permissions do not apply to them. If an app
-    /// has an empty topic prefix, its topics are not reserved, because the app is meant to share them with other
+    /// Reserves the topics of Pusher apps, so that Centrifugo's namespace permissions do not apply to them. An app with
+    /// an empty topic prefix reserves nothing, because an empty prefix means that the app shares its topics with other
     /// clients.
     mutating func reserveTopics(of apps: [PusherApp.Settings]) {
         guard !settings.usesRoles else { return }

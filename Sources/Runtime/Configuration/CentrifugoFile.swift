@@ -6,7 +6,8 @@ struct CentrifugoFile {
     private let path: String
     private var values: [String: String] = [:]
 
-    /// Unknown keys in these sections could restrict access, so they must not be ignored.
+    /// The sections whose keys may restrict access. An unknown key in one of these sections is an error, because
+    /// ignoring it could give clients too many rights.
     private static let strictSections = [
         "channel.", "client.token.", "client.subscription_token.", "client.proxy.",
         "client.subscribe_to_user_personal_channel.", "client.user_connection_limit", "client.insecure_", "rpc.",

@@ -57,8 +57,8 @@ extension NodeConfiguration {
 
         package init() {}
 
-        /// The upper bound of `messageBytes`. A message and its headers must fit into one frame between nodes, which
-        /// holds 2 MiB.
+        /// The highest value that can be configured for `messageBytes`. A message and its headers must fit into one
+        /// frame of the protocol between nodes, and a frame holds 2 MiB.
         package static let largestMessage = 1_835_008
         /// The upper bound of all timeouts: a day.
         private static let longestSeconds = 86_400

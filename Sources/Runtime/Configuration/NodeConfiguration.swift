@@ -26,7 +26,8 @@ package struct NodeConfiguration: Sendable {
     package var gossip: HostPort
     /// The TCP address for replication between nodes; default 127.0.0.1:8336.
     package var bus: HostPort
-    /// The host that is announced to other nodes and clients; defaults to the host of each address.
+    /// The host name or IP address under which other nodes and clients reach this node. By default, the node announces
+    /// the addresses that it listens on.
     package var advertise: String?
     /// The gossip addresses of nodes to join.
     package var join: [HostPort]
@@ -34,9 +35,11 @@ package struct NodeConfiguration: Sendable {
     package var cluster: String
     /// One to three key files, the current key first. If empty, the node creates a key in its data directory.
     package var clusterKeyFiles: [String]
-    /// The replication factor; default 3. A `replicated` publish waits for a majority of this number of nodes, for
-    /// example 2 of 3. If the cluster has fewer members, the publish waits for a majority of the members. The factor
-    /// does not limit the number of copies: every member stores every topic.
+    /// The replication factor; default 3. It decides how many nodes must store a `replicated` publish before the
+    /// publish is acknowledged: a majority, such as 2 of 3. If the cluster has fewer nodes than the factor, a majority
+    /// of those nodes is enough.
+    ///
+    /// The factor does not limit the number of copies: every node stores every topic.
     package var replicas: Int
     package var authSecretFile: String?
     /// Files with public keys: PEM or JSON Web Key Sets.
@@ -62,9 +65,11 @@ package struct NodeConfiguration: Sendable {
     package var loops: Int
     /// When the node stops, it disconnects its clients gradually over this period; default 5 s.
     package var drainWindow: Duration
-    /// How many bytes of closed segments are verified per second; 0 disables verification; default 4 MiB.
+    /// How fast the background check for disk damage reads the log's closed segments, in bytes per second; default 4
+    /// MiB. 0 disables the check.
     package var scrubBytesPerSecond: Int
-    /// The minimum time between the starts of two verification passes over the whole log; default 1 h.
+    /// The background check for disk damage starts a pass over the whole log at most once in this interval; default 1
+    /// h.
     package var scrubInterval: Duration
     package var logLevel: Logger.Level
     package var logFormat: LogFormat
@@ -89,7 +94,7 @@ package struct NodeConfiguration: Sendable {
     /// The Pusher apps. If the file defines no apps and the node has no authentication, the node uses a built-in app
     /// for development.
     package var pusherApps: [PusherApp.Settings] = []
-    /// The names of this machine and of the addresses on which it listens.
+    /// This machine's host name, and the hosts from `listen`, `tlsListen` and `advertise`.
     let ownHosts: [String]
     /// The original text of all settings that were set.
     private let given: [SettingKey: [String]]

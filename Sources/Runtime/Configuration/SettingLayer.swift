@@ -99,8 +99,8 @@ package struct SettingLayer: Sendable {
         }
     }
 
-    /// Reads a section of named entries. Nested keys are joined with a dot. For the settings named in `lists`, the
-    /// items are joined with commas.
+    /// Reads a section of named entries, such as the Pusher apps. A nested key becomes `outer.inner`. If a setting is
+    /// named in `lists`, its items become one comma-separated string.
     private func entries(
         _ node: Yams.Node, of section: String, namedBy names: String, lists: Set<String> = []
     ) throws(ConfigurationError) -> [(String, [String: String])] {

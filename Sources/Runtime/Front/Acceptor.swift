@@ -31,9 +31,9 @@ final class Acceptor: ChannelInboundHandler, Sendable {
         } else {
             channel.eventLoop.execute { self.admit(channel) }
         }
-        // Bypass the handler of `ServerBootstrap` and call the end of the pipeline directly. This call queues a task
-        // that activates the new channel, unless the channel is closed by then. A loop runs its tasks in order, so
-        // `admit` runs before that task.
+        // Pass the new channel directly to the end of the pipeline, to skip the handler of `ServerBootstrap`. NIO then
+        // queues a task that activates the channel if it is still open. That task runs after `admit`, because a loop
+        // runs its tasks in order.
         context.channel._channelCore.channelRead0(data)
     }
 

@@ -13,15 +13,15 @@ class ClientConnection: ChannelInboundHandler {
     typealias InboundIn = ByteBuffer
     typealias OutboundOut = ByteBuffer
 
-    /// How events are encoded and framed for this client. See ``WireForm``.
+    /// Identifies the encoding and framing of the events that this client receives. See ``WireForm``.
     var form: WireForm.Index
     let loop: FrontLoop
     let dialect: any Dialect
     /// The client's address, if known.
     let address: NetworkAddress?
     var outbound = Outbound(descriptor: nil)
-    /// Output that waits for a slow client. It is written after everything in `outbound`. The connection counts as
-    /// congested until the whole backlog is written.
+    /// Output for a slow client that did not fit into the normal output queue (`outbound`), and is sent after that
+    /// queue. The connection counts as congested until the whole backlog is written.
     var backlog: Backlog?
     /// The number of presence and typing events written since the connection became congested.
     var unreadPresenceEvents = 0
@@ -40,9 +40,8 @@ class ClientConnection: ChannelInboundHandler {
     private var permit: ConnectionPermit?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
     private var endReason: String?
-    /// Whether output is held back until the protocol's initial subscriptions are active. This includes the upgrade
-    /// response. So when the client sees that the connection is open, it is already subscribed and cannot miss a
-    /// message.
+    /// Whether all output, including the upgrade response, is held back until the client's initial subscriptions are
+    /// active. The client is then already subscribed when it sees the connection open, so it cannot miss a message.
     private(set) var isOutputHeld = false
 
     enum Stage {
@@ -69,8 +68,8 @@ class ClientConnection: ChannelInboundHandler {
         self.opening = nil
         permit = loop.removePermit(of: context.channel)
         if !opening.isSecure { outbound = Outbound(descriptor: descriptor(of: context)) }
-        // Opening the session already sends a notice to the client. The upgrade response (`greeting`) must be written
-        // before that notice.
+        // Opening the session sends a first notice to the client. The closure runs earlier, so it queues the upgrade
+        // response (`greeting`), which must come before that notice.
         let connection = loop.open(
             { connection in
                 self.connection = connection
@@ -220,10 +219,11 @@ class ClientConnection: ChannelInboundHandler {
         }
     }
 
-    /// How long a draining node waits for the acks of group members. Messages without an ack are delivered again.
+    /// How long a draining node waits for a member of a queue group to acknowledge its messages. Messages that are
+    /// still unacknowledged after this time are delivered again.
     static let ackLimit: Duration = .seconds(10)
-    /// How long the node waits for pending replies before it moves a client to another node. This is longer than the
-    /// timeout of a publish that waits for `stored` or `replicated`.
+    /// How long the node waits for a client's requests to be answered before it moves the client to another node. This
+    /// is long enough for a `stored` or `replicated` publish to finish or time out.
     static let moveLimit: Duration = .seconds(6)
 
     /// Calls `action` when the condition holds or the deadline has passed, unless the connection closes first.

@@ -1,9 +1,9 @@
 import Model
 
-/// Limits how long a loop delivers messages from its mailbox before it checks its sockets again.
+/// Limits how long an event loop delivers messages before it checks its sockets again.
 ///
-/// A loop handles new records before it polls its sockets. Without this limit, a steady flow of records from other
-/// nodes and loops could keep the loop from ever reading its own clients' requests.
+/// Messages from other nodes and loops arrive in the loop's mailbox, which has priority over the sockets. Without this
+/// limit, a steady flow of messages could keep the loop from ever reading its own clients' requests.
 struct DeliveryTurn {
     /// The maximum number of records that are delivered together: 512. Such a group is called a slice.
     static let slice = 512
@@ -15,15 +15,15 @@ struct DeliveryTurn {
     private var began = MonotonicTime.zero
     private var ended = MonotonicTime.zero
 
-    /// Call this before delivering a slice of records. Starts a new turn if more than `pause` has passed since the last
-    /// slice.
+    /// Call this before delivering a group of records (a slice). If the loop has delivered nothing for longer than
+    /// `pause`, the time limit (`length`) starts again.
     mutating func startSlice(at now: MonotonicTime) {
         if now > ended + Self.pause { began = now }
     }
 
-    /// Call this after a slice was delivered.
+    /// Call this after delivering a group of records (a slice).
     ///
-    /// - Returns: whether the turn is over.
+    /// - Returns: whether the time limit (`length`) is reached, so that the loop must check its sockets.
     mutating func end(at now: MonotonicTime) -> Bool {
         ended = now
         guard now > began + Self.length else { return false }

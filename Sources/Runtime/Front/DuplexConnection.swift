@@ -10,21 +10,22 @@ import WebSocket
 /// If a client keeps sending requests without reading the replies, the node stops reading from it once the unread
 /// replies exceed a limit.
 class DuplexConnection: ClientConnection {
-    /// The protocol adapter, if it conforms to ``TranslatingDialect``; otherwise nil. Calling it through this property
-    /// avoids the overhead of ``DialectStep``s.
+    /// The protocol adapter, if it conforms to ``TranslatingDialect``; otherwise nil. This is a fast path: the adapter
+    /// returns requests and text directly, without wrapping them in ``DialectStep`` values.
     let translator: (any TranslatingDialect)?
     /// The negotiated compression window; nil for no compression.
     let window: DeflateWindow?
     /// Bytes of replies written while the connection was congested.
     private var unreadReplies = 0
-    /// Whether the shard has asked to stop reading from this client.
+    /// Whether the broker has asked this connection to stop reading from the client.
     private(set) var isHeld = false
     /// The additional sessions of this connection (see ``BranchID``); nil until the first of them opens.
     private var branches: ClientBranches?
     /// Timer for steps that the protocol adapter has scheduled.
     private var dueTimer: DueTimer?
     private var isPausedByDialect = false
-    /// Whether reading is paused until the control plane has forwarded the queued replies. See ``QueuedReplies``.
+    /// Whether reading is paused because clients on this loop answer requests faster than the node can forward their
+    /// replies. See ``QueuedReplies``.
     private(set) var awaitsControlPlane = false
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
@@ -81,8 +82,8 @@ class DuplexConnection: ClientConnection {
             let session = loop.open(branch, of: self, connection)
             open.insert(branch, form, as: session)
             branches = open
-            // If the connection is congested, so is the new branch. Its events are then read from the log instead of
-            // being delivered live.
+            // The new session (a branch) shares the connection, so it starts as congested if the connection is
+            // congested. Its events are then read from the log instead of being delivered live.
             if isCongested { loop.congested(session) }
         case .requestOn(let branch, let request):
             guard let session = branches?.connection(of: branch) else { return }
@@ -112,8 +113,8 @@ class DuplexConnection: ClientConnection {
         }
     }
 
-    /// A request that does nothing. Whenever a branch submits a request, the main session submits this request too. In
-    /// this way, the requests of branches count towards the connection's rate limit.
+    /// A request that does nothing except count towards the connection's rate limit. The main session submits it
+    /// whenever one of the connection's additional sessions (``BranchID``) submits a request.
     private static let rateLimitCharge = Request(
         reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
 
@@ -142,7 +143,8 @@ class DuplexConnection: ClientConnection {
         performUnrequested(dialect.steps(for: notice, on: branch))
     }
 
-    /// Performs steps that the client did not request. Their output does not count towards `unreadReplyLimit`.
+    /// Performs actions of the protocol adapter that are not a response to a client's message. Their output does not
+    /// count towards `unreadReplyLimit`.
     private func performUnrequested(_ steps: [DialectStep]) {
         var requests: [(connection: ConnectionID, request: Request)] = []
         for step in steps {

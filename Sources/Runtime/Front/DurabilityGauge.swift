@@ -19,7 +19,8 @@ package final class DurabilityGauge: Sendable {
         return awaited.exchange(false, ordering: .sequentiallyConsistent)
     }
 
-    /// Returns the last durable local sequence number, and requests a wakeup when it advances.
+    /// Returns the local sequence number of the last durable record, and asks to wake the loop when that number
+    /// increases.
     ///
     /// A concurrent update is never missed: either this method returns the new number, or ``advance(to:)`` sees the
     /// wakeup request.

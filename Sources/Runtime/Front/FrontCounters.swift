@@ -7,8 +7,8 @@ package struct FrontCounters: Equatable, Sendable {
         case upgraded
         /// Connections that became event streams over HTTP.
         case streams
-        /// Connections that were closed at once, because they exceeded the node's or the address's connection limit by
-        /// more than the allowed margin.
+        /// Connections that were closed without an error response, because a connection limit was exceeded by more than
+        /// ``FrontSettings/connectionMargin``.
         case turnedAway
         /// Request heads that were too large or had too many lines.
         case largeHeads

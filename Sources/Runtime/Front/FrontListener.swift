@@ -57,8 +57,9 @@ package struct FrontListener: Sendable {
                 channel: try await bootstrap.bind(host: hostPort.host, port: Int(hostPort.port)).get())
         }
         let channel = try await bootstrap.withBoundSocket(socket).get()
-        // Restore the length of the listen queue. SwiftNIO has called `listen` on the socket again, with its default
-        // length of 128. If more than 128 connections arrived at once, some would fail or wait a second or more.
+        // Restore the length of the listen queue. When SwiftNIO takes over an existing socket, it calls `listen` again
+        // with a length of 128. With that length, some connections in a large burst would fail or wait a second or
+        // more.
         try await channel.eventLoop.submit {
             try channel.pipeline.syncOperations.withUnsafeTransportIfAvailable(of: NIOBSDSocket.Handle.self) { socket in
                 guard Glibc.listen(socket, backlog) == 0 else { throw IOError(errnoCode: errno, reason: "listen") }

@@ -139,7 +139,8 @@ extension FrontLoop {
     }
 }
 
-/// Measures how many messages per second a client sends, over the last one or two ping intervals.
+/// Measures how many messages per second a client sends. The rate is an average over the current ping interval and the
+/// previous one.
 package struct MessageRate {
     package var count: UInt64 = 0
     private var marks: (earlier: Mark, later: Mark)

@@ -56,14 +56,14 @@ package final class FrontLoop {
     let pause: LoopPause
     /// Whether the next delivery from the mailbox is already scheduled.
     private var isDeliveryDue = false
-    /// Results of log reads that are waiting to be passed to the shard. The queue stays short, because each session has
-    /// only a few reads at a time.
+    /// Pages of messages that were read from the log and must still be passed to the broker. The queue stays short,
+    /// because each session has only a few reads in progress.
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
     /// Whether the processing of `pages` is already scheduled.
     private var arePagesDue = false
     private var presenceInbox = PresenceInbox()
-    /// The earliest time at which any connection may continue with input that it has postponed. The pause until then
-    /// lets NIO read the sockets, which NIO does only when no task is due.
+    /// Connections that have postponed some of their input must wait until this time before they process more of it.
+    /// NIO reads the sockets only when no task is due, so all these connections must pause at the same time.
     var postponedInputResumes = NIODeadline.distantPast
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
@@ -153,7 +153,7 @@ package final class FrontLoop {
     /// Opens a session. `principal` is nil if the client has not authenticated yet.
     ///
     /// - Parameters:
-    ///   - rate: the default limit in requests per second, used if the operator set no limit; nil for no default.
+    ///   - rate: a limit in requests per second that applies only if the operator has configured none.
     ///   - dialect: the name of the protocol, for operators.
     func open(
         _ owner: (ConnectionID) -> SessionOwner, principal: Principal?, rate: Int? = nil, speaking dialect: String
@@ -202,8 +202,8 @@ package final class FrontLoop {
 
     func submit(_ requests: [(connection: ConnectionID, request: Request)]) {
         shard.execute(requests, at: settings.clock(), into: &effects)
-        // Messages that these requests published are in this loop's own mailbox now. Deliver them without waiting for a
-        // wakeup.
+        // If the requests published messages, those messages are now in this loop's mailbox. Deliver them without
+        // waiting for a wakeup.
         deliver()
     }
 
@@ -270,8 +270,8 @@ package final class FrontLoop {
         if !arePagesDue { processPages() }
     }
 
-    /// Passes queued results of log reads to the shard, until the time limit (``DeliveryTurn``) is reached. Filtering a
-    /// result can take a long time, and many results can arrive at once, so the loop checks its sockets in between.
+    /// Passes pages that were read from the log to the broker, until the time limit (``DeliveryTurn``) is reached. The
+    /// limit lets the loop check its sockets: many pages can arrive at once, and filtering a page can take a long time.
     private func processPages() {
         arePagesDue = false
         while let (id, result) = pages.popFirst() {
@@ -397,7 +397,7 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    /// The array `effects` keeps its memory for reuse only if its capacity is at most this.
+    /// The maximum capacity that the array `effects` keeps for reuse. A larger array is released.
     private static let keptEffects = 256
 
     /// Performs effects until there are none.
@@ -425,7 +425,8 @@ package final class FrontLoop {
         scheduleWakeUp()
     }
 
-    /// Finishes the handling of the current input. Call it after all client output has been written to the sockets.
+    /// Lets the broker run the work that it deferred until after delivery. Call it after all client output has been
+    /// written to the sockets.
     func endTurn() {
         ledger.endTurn()
         if shard.isMeasuring { shard.sent(at: settings.clock()) }
@@ -454,8 +455,8 @@ package final class FrontLoop {
         shard.advance(to: settings.clock(), into: &effects)
         executeEffects()
         guard shard.nextDeadline <= settings.clock().monotonic + DeliveryTurn.pause else { return }
-        // More work is already due. A timer for it would fire before the loop polls its sockets, so use a pause instead
-        // of a timer. Setting the wakeup time to zero prevents a new timer during the pause.
+        // More work is already due. A timer would fire before the loop polls its sockets, so run the work after a pause
+        // instead. The wakeup time of zero keeps other code from starting a timer during the pause.
         wakeUp?.timer.cancel()
         wakeUp?.at = .zero
         pause.then { if !self.isStopping { self.advance() } }
@@ -490,7 +491,7 @@ package final class FrontLoop {
         _ = scheduleMoves(within: window, nodes: nodes) { _ in true }
     }
 
-    /// Undoes ``drain(within:nodes:)``. An operator's drain remains in effect.
+    /// Undoes ``drain(within:nodes:)``. It does not undo ``startOperatorDrain(within:nodes:)``.
     func reopen() {
         isDraining = false
         shard.resumeGroups(at: settings.clock(), into: &effects)
@@ -545,8 +546,8 @@ package final class FrontLoop {
     /// Stops delivering queue group messages to a connection. Returns whether it has no unacknowledged messages left.
     func stopGroupDeliveries(to connection: ConnectionID) -> Bool { shard.stopGroupDeliveries(to: connection) }
 
-    /// The maximum random delay before a moved client reconnects. With this delay, clients that are moved at the same
-    /// time do not all reconnect at the same time.
+    /// A client that is moved to another node is told to reconnect after a random delay of at most this length. The
+    /// delay keeps the clients from all reconnecting at once.
     private static let moveSpread: Duration = .milliseconds(500)
 
     /// Number of unanswered requests on a connection.

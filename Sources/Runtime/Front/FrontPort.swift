@@ -67,7 +67,7 @@ package struct FrontPort: Sendable {
     /// Delivers a message from another event loop. That loop may be on this node or on a peer.
     package func deliver(_ peerMessage: PeerMessage) { run { $0.deliver(peerMessage) } }
 
-    /// Returns a message to this loop, which sent it, because the message could not be delivered.
+    /// Gives an undeliverable message back to the loop that sent it.
     package func returnUndelivered(_ peerMessage: PeerMessage) { run { $0.returnUndelivered(peerMessage) } }
 
     /// Reports which other nodes are alive and reachable.

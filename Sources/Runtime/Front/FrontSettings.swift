@@ -19,7 +19,7 @@ package struct FrontSettings: Sendable {
     package var sendBatching = SendBatching.automatic
     /// Maximum number of connections. Further upgrades are refused with 503. Default 100,000.
     package var connectionLimit = 100_000
-    /// How many extra connections are accepted beyond a limit, so that their clients get an error response. Any further
+    /// How many connections above a connection limit are accepted only to send them an error response. Any further
     /// connection is closed at once. Default 1,024.
     package var connectionMargin = 1_024
     /// Maximum number of connections per address. Further upgrades are refused with 503. nil means no limit. Default
@@ -60,8 +60,8 @@ package struct FrontSettings: Sendable {
     package var pongTimeout: Duration = .seconds(60)
     /// Timeout for the peer's answer to a close frame. Default 5 s.
     package var closeTimeout: Duration = .seconds(5)
-    /// How long the node continues an HTTP response for an SQL query or a trace after the client has closed its side of
-    /// the connection. Default 5 s.
+    /// If a client closes its side of the connection during an SQL query or a trace, the node continues the HTTP
+    /// response for at most this long. Default 5 s.
     package var halfClosedLimit: Duration = .seconds(5)
     /// Timeout for idle HTTP connections. Default 60 s.
     package var idleTimeout: Duration = .seconds(60)

@@ -1,14 +1,13 @@
 import NIOCore
 import WebSocket
 
-/// Relays bytes between a connection and its HTTP handlers (the "HTTP side"). It also detects a request for a WebSocket
-/// or an event stream (an "upgrade") that comes after ordinary requests on the same connection.
+/// Passes a connection's bytes to its HTTP handlers (the "HTTP side"), and watches for upgrades. Here, an upgrade is a
+/// request for a WebSocket or an event stream.
 ///
-/// Proxies reuse connections, so an upgrade may arrive while earlier requests are still unanswered. The relay finds the
-/// start of each request with ``RequestFraming``. It buffers an upgrade, and everything after it, until the earlier
-/// responses are written. Then it accepts or refuses the upgrade by the same rules as the ``Sniffer``. If the upgrade
-/// is accepted, a ``ClientConnection`` replaces the relay. Otherwise HTTP continues, provided that the connection can
-/// stay open.
+/// Proxies reuse connections, so an upgrade may arrive while earlier requests are still unanswered. The relay holds
+/// back the upgrade, and everything after it, until the earlier responses are written. Then it accepts or refuses the
+/// upgrade by the same rules as the ``Sniffer``. If the upgrade is accepted, a ``ClientConnection`` replaces the relay.
+/// If it is refused, HTTP continues unless the refusal closes the connection.
 ///
 /// The relay reads from the socket only when the HTTP side asks for more data. It therefore buffers at most one request
 /// head plus the bytes of one socket read. Confined to its loop.
@@ -92,9 +91,9 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
 
     func userInboundEventTriggered(context: ChannelHandlerContext, event: Any) {
         guard case ChannelEvent.inputClosed = event else { return context.fireUserInboundEventTriggered(event) }
-        // If this event comes a second time, NIOSSL is shutting down a half-closed connection. In that state, NIOSSL
-        // buffers all bytes that arrive after `close_notify`, and repeats this event for each read. Disable
-        // half-closure, so that NIOSSL closes the connection instead.
+        // A second `inputClosed` event means that the client keeps sending after its TLS `close_notify`. NIOSSL would
+        // buffer all those bytes as long as the connection is half-closed. Disable half-closure, so that NIOSSL closes
+        // the connection instead.
         if isInputClosed { try? context.channel.syncOptions?.setOption(.allowRemoteHalfClosure, value: false) }
         isInputClosed = true
         // The client has closed its side, so an upgrade is no longer possible. Only answer the earlier requests.
@@ -213,8 +212,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         stream?.receive(bytes)
     }
 
-    /// Completes a read. If the HTTP side got no bytes from this read, it will not ask for more. In that case, the
-    /// relay starts the next read itself.
+    /// Finishes one read from the socket. Normally the HTTP handlers ask for the next read. If they got no bytes this
+    /// time, they will not ask, so the relay starts the next read itself.
     private func completeRead() {
         switch stage {
         case .upgradeWaiting, .over: break

@@ -18,8 +18,8 @@ final class LoopPause {
     func then(_ work: @escaping () -> Void) {
         waiting.append(work)
         guard waiting.count == 1 else { return }
-        // The current task may still schedule a flush. If the pause started now, it could be over before that flush
-        // ends, and the sockets would not be polled. Two nested tasks make the pause start after the flush.
+        // Start the pause two tasks later. The current task may still schedule a flush, and the pause must start after
+        // that flush. Otherwise the pause could end during the flush, before the loop has polled its sockets.
         let tasks = eventLoop.assumeIsolated()
         tasks.execute {
             tasks.execute { tasks.scheduleTask(in: DeliveryTurn.pause.timeAmount) { self.end() } }

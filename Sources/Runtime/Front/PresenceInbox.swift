@@ -9,7 +9,8 @@ import Model
 struct PresenceInbox {
     enum Item {
         case event(PresenceEvent)
-        /// A list of a topic's members. It must be sent after the presence events that it already reflects.
+        /// The list of a topic's members. It waits in the same queue as the presence events, so that a client never
+        /// gets an older event after the list.
         case list(ReadID, Result<PresenceList, Refusal>)
     }
 

@@ -1,8 +1,8 @@
-/// Estimates the memory of the replies that one loop has queued in the control plane. These replies come from
-/// responders, which are clients that answer the requests of other clients.
+/// Estimates the memory of replies that are waiting to be forwarded. Each event loop has its own estimate.
 ///
-/// A responder can send replies faster than the control plane forwards them. Above the limit, the loop stops reading
-/// from each connection that replies, until the control plane has caught up.
+/// A client that answers other clients' requests can reply faster than the node's control plane forwards the replies.
+/// When the estimate exceeds `byteLimit`, the loop stops reading from such clients until the control plane has caught
+/// up.
 struct QueuedReplies {
     private static let byteLimit = 1 << 20
     /// The approximate size of a queued reply without its payload.

@@ -22,8 +22,8 @@ final class SocketConnection: DuplexConnection {
         }
         var requests: [(connection: ConnectionID, request: Request)] = []
         perform(steps, &requests)
-        // One read can contain any number of messages, and only the protocol adapter knows their boundaries. Count the
-        // requests instead, because nearly every message causes exactly one request.
+        // Count requests as an estimate of the number of messages. Only the protocol adapter knows how many messages
+        // the bytes contained, but nearly every message causes exactly one request.
         loop.counters[.messagesReceived] += UInt64(requests.count)
         messageRate.count += UInt64(requests.count)
         submit(&requests)

@@ -24,8 +24,8 @@ func nanoseconds(of clock: SystemTime) -> Int64 {
     return Int64(reading.tv_sec) * 1_000_000_000 + Int64(reading.tv_nsec)
 }
 
-/// The wall clock of the process. It uses a shared ``Calendar``, which follows a jump of the system clock only after a
-/// delay. Reading the time needs a lock only while the calendar differs from the system clock.
+/// The wall clock of the process. It normally returns the system's time. If the system clock jumps, this clock follows
+/// only after a delay (see ``Calendar``). Reading the time needs a lock only during that delay.
 final class SystemCalendar: Sendable {
     static let shared = SystemCalendar()
 
@@ -34,8 +34,8 @@ final class SystemCalendar: Sendable {
     private let deviationInMilliseconds = Atomic<Int64>(0)
     private let calendar: Mutex<Calendar>
 
-    /// If the system clock differs from the calendar by more than this many milliseconds, reading the time needs the
-    /// lock.
+    /// The largest difference from the system clock, in milliseconds, that does not count as a jump. Up to this
+    /// difference, the time is read without the lock.
     private static let drift: Int64 = 250
 
     private init() {
@@ -44,8 +44,8 @@ final class SystemCalendar: Sendable {
         calendar = Mutex(Calendar(system: system, at: steady))
     }
 
-    /// If the system clock has jumped and the calendar has not followed yet, the size of the jump in milliseconds.
-    /// Positive if the system clock is ahead.
+    /// How far the system clock is ahead of this clock after a jump, in milliseconds. Negative if the system clock is
+    /// behind; 0 once this clock has followed the jump.
     var deviation: Int64 { deviationInMilliseconds.load(ordering: .relaxed) }
 
     /// The current time of the process.

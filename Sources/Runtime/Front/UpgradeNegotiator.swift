@@ -219,9 +219,11 @@ struct UpgradeNegotiator {
 }
 
 extension RequestHead {
-    /// The origin of the page that sent the request. A page of another site can request an event stream through an
-    /// `<img>` element. The browser then sends no `Origin` header, so this property returns the opaque origin `null`
-    /// for such a request.
+    /// The origin of the page that sent the request.
+    ///
+    /// Another website can request an event stream through an `<img>` element, and the browser then sends no `Origin`
+    /// header. Such a request gets the origin `"null"`, so that it is not mistaken for a request from a non-browser
+    /// client.
     fileprivate var pageOrigin: String? {
         if let origin = fields["Origin"] { return origin }
         return fields["Sec-Fetch-Site"] == "cross-site" ? "null" : nil

@@ -7,8 +7,8 @@ import WebSocket
 /// A client's WebSocket connection.
 final class WebSocketConnection: DuplexConnection {
     private var assembler: MessageAssembler
-    /// Whether the client has yet to authenticate. Until it does, only short messages are accepted, and only the
-    /// authentication message is processed.
+    /// Whether the client still has to authenticate. Until then, the node accepts only short messages, and processes
+    /// only the authentication message.
     private var isUnauthenticated: Bool
     /// Bytes of messages received before authentication.
     private var unauthenticatedBytes = 0

@@ -27,8 +27,8 @@ extension RESTEndpoint {
             let isOver = page.next == nil
             let next = ConnectionID(index: page.next ?? 0, generation: 0)
             position = ConnectionNumber(loop: isOver ? position.loop + 1 : position.loop, connection: next)
-            // The event loop has found enough results, or has checked as many connections as one request allows. Return
-            // the matches so far, even if the page is short. The client can continue from `next`.
+            // Stop before the end of this event loop's connections: the page is full, or the request has checked as
+            // many connections as it may. The client can continue from `next`.
             if !isOver { break }
         }
         let next = position.loop < ports.count ? position.description : nil

@@ -23,7 +23,7 @@ extension RESTEndpoint {
         }
         let id = request.query("id")
         var page = try await deadLetters(in: letters, id, request, as: principal, context)
-        // Skip dead letters that were stored without their content. They cannot be published again, and they must not
+        // Skip dead letters that were stored without their payload. They cannot be published again, and they must not
         // block the other dead letters.
         page.messages.removeAll { (try? JSONView(parsing: $0.record.message?.payload ?? []))?["omitted"] != nil }
         let action = AuditedAction(

@@ -3,7 +3,8 @@ import Hummingbird
 import HummingbirdCore
 import JSON
 
-/// `POST /api/v1/cluster/purge`: makes every node forget the names of deleted topics.
+/// `POST /api/v1/cluster/purge`: saves memory by making every node replace the names of deleted topics with short
+/// fingerprints.
 extension RESTEndpoint {
     func purge(_ request: Request, _ context: RoostContext) async throws -> Response {
         let count = try await recording(AuditedAction(.purgeTopics, on: "$cluster"), request, context) {

@@ -38,8 +38,8 @@ extension RESTEndpoint {
         return .success(.created) { $0.schedule(created, at: settings.clock().wall) }
     }
 
-    /// Replaces a schedule. The replacement gets a new id for two reasons: the id of a removed schedule can never be
-    /// reused, and a pending run of the old schedule must not be mistaken for a run of the new schedule.
+    /// Replaces a schedule. The old schedule is removed, and the replacement gets a new id, because ids are never
+    /// reused. The new id also keeps a pending run of the old schedule from counting as a run of the new one.
     func changeSchedule(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         let body = try RequestReading.object(try await read(request, of: principal))

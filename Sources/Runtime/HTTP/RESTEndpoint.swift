@@ -167,8 +167,8 @@ struct RESTEndpoint: Sendable {
         return success(newer, until: expiry)
     }
 
-    /// Handles the publish action of the Daptin API. The request body is `{"attributes": {"topicName", "message"}}`.
-    /// The response is a notification that Daptin's pages display.
+    /// Publishes a message for clients of Daptin, another server with the same call. The body is `{"attributes":
+    /// {"topicName", "message"}}`. The response is a notification that Daptin's pages display.
     private func publishAction(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         let body = try RequestReading.object(try await read(request, of: principal))

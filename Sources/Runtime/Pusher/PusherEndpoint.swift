@@ -10,9 +10,10 @@ struct PusherEndpoint: Sendable {
     private let rest: RESTEndpoint
     private let apps: PusherApps
 
-    /// The API lists the users of a presence channel only if the channel has at most this many connections. This is
-    /// twice the channel's limit on subscribers, because clients can exceed that limit if they join on several nodes at
-    /// once.
+    /// The API lists the users of a presence channel only if the channel has at most this many connections.
+    ///
+    /// The number is twice the limit on a channel's subscribers. A channel can exceed that limit when clients subscribe
+    /// on several nodes at the same time.
     private static let listedConnections = 2 * ShardSettings().listedMembersOfUsers
 
     init(rest: RESTEndpoint) {
@@ -107,8 +108,9 @@ struct PusherEndpoint: Sendable {
     private func channels(
         of app: PusherApp, prefix: String, _ attributes: Set<PusherAttribute>, _ context: RoostContext
     ) async throws -> [PusherChannelState] {
-        // Use a presence query as a barrier: the answer arrives only after all earlier presence events. The loop's
-        // counts then include every subscription that this node has confirmed.
+        // Wait until the loop has processed all earlier presence events, so that its counts include every subscription
+        // that this node has confirmed. A presence query does this, because its answer arrives after those events. The
+        // answer itself is not needed.
         _ = try await presence(of: .audit, limit: 0)
         var states: [PusherChannelState] = []
         for (topic, subscriptions) in await rest.front(of: context).occupiedTopics() {

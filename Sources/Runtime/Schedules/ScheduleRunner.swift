@@ -63,8 +63,8 @@ final class ScheduleRunner: Sendable {
 
     private func fire(_ firing: Scheduler.Firing) async {
         var outcome = await attempt(firing)
-        // After a temporary failure, retry until the run is too late (`Scheduler.makeUp`). The message has an id, so
-        // retries cannot publish it twice.
+        // After a temporary failure, retry until `Scheduler.makeUp` has passed since the scheduled time. The message
+        // has an id, so retries cannot publish it twice.
         while outcome.refusal?.isTemporary == true, firing.schedule.action.isMadeUpFor,
             engine.settings.clock().wall < firing.due + Scheduler.makeUp
         {

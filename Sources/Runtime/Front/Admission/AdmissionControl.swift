@@ -23,8 +23,8 @@ final class AdmissionControl: Sendable {
 
     /// Counts a new connection and returns its permit. Call `end()` on the permit when the connection closes.
     ///
-    /// Returns nil if a limit is exceeded by more than `connectionMargin`. The caller must then close the connection at
-    /// once.
+    /// Up to `connectionMargin` connections above a limit still get a permit, so that their clients can get an error
+    /// response. Beyond that, this method returns nil, and the caller must close the connection at once.
     func accept(_ remote: SocketAddress?) -> ConnectionPermit? {
         let address = NetworkAddress(remote).flatMap { isCounted($0) ? $0.subscriber : nil }
         let count = counter.enter()

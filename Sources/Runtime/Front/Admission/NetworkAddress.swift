@@ -110,8 +110,8 @@ func forwardedAddress(_ lines: [String], through proxies: [AddressBlock]) -> Net
 }
 
 extension FrontSettings {
-    /// The client's address for the per-address limits. Normally this is the remote address. If the remote address is a
-    /// trusted proxy, it is the address that the proxy reported.
+    /// The client's address for the per-address limits. Normally this is the socket's remote address. For a connection
+    /// from a trusted proxy, it is the address from `X-Forwarded-For`.
     func clientAddress(_ remote: SocketAddress?, forwardedFor lines: [String]) -> NetworkAddress? {
         guard let peer = NetworkAddress(remote) else { return nil }
         guard trustedProxies.contains(where: { $0.contains(peer) }) else { return peer.subscriber }

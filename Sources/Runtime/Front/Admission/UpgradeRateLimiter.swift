@@ -10,7 +10,8 @@ package struct UpgradeRateLimiter: Sendable {
 
     private var bucket: TokenBucket
     private let interval: Duration
-    /// The latest of the retry times that refused clients were given.
+    /// The end of the retry schedule: refused clients were told to retry at times up to this one. The next refused
+    /// client gets a later time.
     private var promised: MonotonicTime
 
     package init(burst: Int, perSecond: Int, at now: MonotonicTime) {
@@ -24,8 +25,8 @@ package struct UpgradeRateLimiter: Sendable {
         if bucket.tryAcquire(at: now) { return nil }
         promised = max(promised, now) + interval
         if promised - now > Self.longestDelay {
-            // More clients are waiting than can be admitted within the longest delay, so spread their retries evenly
-            // over that period.
+            // So many clients are waiting that this client would have to wait longer than `longestDelay`. Give it a
+            // random delay up to `longestDelay` instead.
             promised = now + Self.longestDelay
             return .milliseconds(Int64.random(in: 1_000...Self.longestDelay.milliseconds, using: &random))
         }

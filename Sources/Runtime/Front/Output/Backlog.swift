@@ -19,7 +19,8 @@ final class Backlog {
     fileprivate enum Entry {
         case notice(Notice, session: ConnectionID)
         case bytes(ByteBuffer, frames: Int)
-        /// A reply that is sent even if the backlog is discarded.
+        /// A reply to a request. Unlike other entries, it is still sent if the connection closes and discards its
+        /// backlog.
         case reply(ByteBuffer, frames: Int)
     }
 
@@ -39,8 +40,11 @@ final class Backlog {
         entries[entries.count - 1] = .reply(bytes, frames: frames)
     }
 
-    /// From now on, new replies are dropped too if the backlog is discarded. Call it before writing a reply that
-    /// contains a cursor. Otherwise the client could get a cursor that is past messages that it never received.
+    /// Call this before writing a reply that contains a cursor. If the backlog is discarded, that reply and all later
+    /// replies are then discarded with it.
+    ///
+    /// Normally, replies are still sent when the waiting messages are discarded. But a cursor would then make the
+    /// client skip messages that it never received.
     func stopKeepingReplies() { keepsReplies = false }
 }
 
@@ -49,10 +53,11 @@ extension ClientConnection {
     /// in the log, so the client cannot catch up on them later.
     private static let unreadPresenceLimit = 4_096
 
-    /// Returns true if the caller may write the notice now. Returns false if this call has added the notice to the
-    /// backlog, or if the connection is closing.
+    /// Decides whether a notice can be written now or must wait in the backlog.
     ///
-    /// - Parameter session: the connection's own session, or that of a branch.
+    /// - Parameter session: the connection's main session, or an additional session (``BranchID``).
+    /// - Returns: true if the caller must write the notice; false if it was added to the backlog, or if the connection
+    ///   is closing.
     func admit(_ notice: Notice, for session: ConnectionID) -> Bool {
         guard stage == .open else { return false }
         guard isCongested, let connection else { return true }

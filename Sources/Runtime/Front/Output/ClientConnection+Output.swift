@@ -19,12 +19,12 @@ extension ClientConnection {
         if outbound.queue.isEmpty { loop.stopDirectSend(connection) }
         outbound.queue.append(bytes)
         outbound.queuedBytes += bytes.readableBytes
-        // Output that is held back (see `isOutputHeld`) does not count as congestion, so only this check limits its
-        // size.
+        // Stop holding back output (`isOutputHeld`) once there is too much of it. Held output never makes the
+        // connection congested, so nothing else limits its size.
         if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
         if outbound.isFull { sendQueue() }
-        // Request a flush even if nothing is left to send. The flush resets the limit on how many bytes the loop may
-        // compress.
+        // Request a flush even if the queue is empty now. A loop compresses only a limited number of bytes between two
+        // flushes, so compression would stop without one.
         needsFlush()
     }
 

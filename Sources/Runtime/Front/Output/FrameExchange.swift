@@ -28,12 +28,12 @@ package final class FrameExchange: Sendable {
     }
 
     /// Chooses the cache cell for a frame. To avoid collisions, consecutive messages get adjacent cells, and different
-    /// wire forms of one message get cells that are far apart.
+    /// encodings of one message get cells that are far apart.
     private static func cell(of sequence: UInt64, _ form: WireForm) -> Int {
         Int((sequence &+ UInt64(form.number) &* 43) % UInt64(cellCount))
     }
 
-    /// Returns a message encoded in this wire form, from the cache or by calling `encode`.
+    /// Returns a message in the encoding `form`, from the cache or by calling `encode`.
     ///
     /// If another loop is encoding the same message, this call waits for the result.
     func bytes(of sequence: UInt64, in form: WireForm, encode: () -> ByteBuffer) -> ByteBuffer {

@@ -8,9 +8,9 @@ import NIOCore
 /// The ``Hub`` has a list of subscribers for each topic. Until the flush, the frames for those subscribers wait in one
 /// batch that they share (``SharedBatches``).
 extension FrontLoop {
-    /// Adds a message to the batch that the subscribers on a list share. The batch gets one frame for each ``WireForm``
-    /// that is in use and can be batched. If a connection is excluded from the batch, the frame goes to that
-    /// connection's own queue.
+    /// Writes a message for all subscribers on a list. The message is added to their shared batch, once for each
+    /// encoding (``WireForm``) that can be shared. A connection that is excluded from the batch gets the message
+    /// through its own queue.
     func writeFrames(_ item: Sequenced, to members: Hub.List, of list: ListID) {
         let batch = batches[list] ?? openBatch(for: members, of: list)
         for form in members.formsInUse {
@@ -43,7 +43,8 @@ extension FrontLoop {
         if case .branch = owner(connection) { return hub.join(list, connection, index(of: .branch)) }
         guard let client = client(connection) else { return }
         hub.join(list, connection, client.form)
-        // The frames in the batch were written before this connection joined, so it must not get them.
+        // The list's unsent batch contains messages from before this connection subscribed. The connection must not get
+        // them.
         batches[list]?.exclude(connection)
     }
 
@@ -58,8 +59,8 @@ extension FrontLoop {
         hub.drop(list)
     }
 
-    /// Excludes a connection from its pending shared batch, and copies the batch's frames to the connection's queue.
-    /// Call it before any other write to the connection, to keep the output in order.
+    /// Moves a connection's pending frames from the batch that it shares with other subscribers to its own queue. Call
+    /// it before any other write to the connection, to keep the output in order.
     @inline(__always)
     func excludeFromBatch(_ connection: ConnectionID) {
         guard let list = batches[awaitedBy: connection], let batch = batches[list] else { return }
@@ -118,11 +119,11 @@ extension FrontLoop {
         }
     }
 
-    /// The inner loop of fan-out: sends the bytes to each waiting connection with this wire form. With io_uring, one
-    /// system call serves many connections.
+    /// The inner loop of fan-out: sends the bytes to each waiting connection that uses this encoding (`form`). With
+    /// io_uring, one system call serves many connections.
     ///
-    /// - Returns: the connections that did not accept all bytes. Each has the outcome of its send, or nil if it does
-    ///   not allow direct sends at present.
+    /// - Returns: the connections that still need some or all of the bytes, each with the result of its send. The
+    ///   result is nil if no send was tried, because direct sends are disabled for the connection.
     private func sendToAll(
         _ members: Hub.List, of list: ListID, in form: WireForm.Index, _ bytes: UnsafeRawBufferPointer, frames: Int
     ) -> [(ConnectionID, DirectSendOutcome?)] {

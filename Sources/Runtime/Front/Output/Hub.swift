@@ -13,12 +13,12 @@ package struct Hub {
     package struct List {
         package fileprivate(set) var connections: ContiguousArray<ConnectionID> = []
         package fileprivate(set) var forms: ContiguousArray<WireForm.Index> = []
-        /// The wire forms in use, with the number of connections that use each.
+        /// The encodings in use, with the number of connections that use each.
         fileprivate var counts: [(form: WireForm.Index, count: Int)] = []
         /// Maps the index of a connection to its position in `connections`.
         fileprivate var memberIndexes: [UInt32: UInt32] = [:]
 
-        /// The wire forms that the connections on the list use.
+        /// The encodings that the connections on the list use.
         package var formsInUse: some Sequence<WireForm.Index> { counts.lazy.map(\.form) }
 
         package func contains(_ connection: ConnectionID) -> Bool { position(of: connection) != nil }

@@ -21,7 +21,8 @@ struct Outbound {
     /// The frames written since the last flush.
     var queue: [ByteBuffer] = []
     var queuedBytes = 0
-    /// Number of channel writes in progress. Not counted for connections that cannot write directly to their socket.
+    /// The number of writes that the NIO channel has not finished. Direct writes to the socket must wait until it is 0.
+    /// It is not counted if `descriptor` is nil.
     var unfinishedWrites = 0
     var isFlushPending = false
 

@@ -14,7 +14,8 @@ struct SharedBatches {
     private var batches: [SharedBatch?] = []
     /// The subscriber lists that got a new batch since the last flush, in order.
     private var opened: [ListID] = []
-    /// For each connection index, the list whose batch the connection is waiting for.
+    /// For each connection (by index), the subscriber list whose batch will be sent to that connection at the next
+    /// flush.
     private var awaited: [ListID?] = []
 
     /// The open batch of a list; nil if it has none.
@@ -49,31 +50,32 @@ struct SharedBatches {
     }
 }
 
-/// The frames written to one list since the last flush. Frames with the same wire form are concatenated.
+/// The frames for one subscriber list since the last flush. Frames with the same encoding (``WireForm``) are
+/// concatenated.
 final class SharedBatch {
     /// If a batch has more bytes than this, it is sent at once, without waiting for the next flush.
     static let byteLimit = 131_072
 
     private(set) var frameCount = 0
     private(set) var byteCount = 0
-    /// Concatenated frames by wire form; nil if no connection uses the form.
+    /// The concatenated frames for each encoding; nil if no connection uses that encoding.
     private var bytes: [ByteBuffer?] = []
-    /// The connections on the list that get each frame through their own queues.
+    /// The subscribers that do not get this batch. They get each frame through their own queues instead.
     private(set) var excluded: Set<ConnectionID> = []
 
-    /// All frames so far in one wire form.
+    /// All frames of the batch in one encoding.
     func bytes(in form: WireForm.Index) -> ByteBuffer? {
         Int(form) < bytes.count ? bytes[Int(form)] : nil
     }
 
-    /// Adds the frame of a message in one wire form.
+    /// Adds the frame of a message in one encoding.
     func append(_ frame: ByteBuffer, in form: WireForm.Index) {
         while bytes.count <= Int(form) { bytes.append(nil) }
         byteCount += frame.readableBytes
         if bytes[Int(form)]?.writeImmutableBuffer(frame) == nil { bytes[Int(form)] = frame }
     }
 
-    /// Counts a message. Call it once, after appending the message's frame in every wire form.
+    /// Counts a message. Call it once, after appending the message's frame in every encoding.
     func countFrame() { frameCount += 1 }
 
     func exclude(_ connection: ConnectionID) { excluded.insert(connection) }
