@@ -123,8 +123,8 @@ package final class DirectoryStorage: Storage {
     }
 
     package func remove(_ name: String) throws(StorageError) {
-        // Close the file only after unlinking it. Otherwise a reader could open the file again, and its space would
-        // never be freed.
+        // Close the file only after unlinking it. If it were closed first, a reader could reopen it before the unlink.
+        // That descriptor would stay open, and the file's space would never be freed.
         defer { _ = open.withLock { $0.removeValue(forKey: name) } }
         guard unlink(full(name)) == 0 else {
             if errno == ENOENT { throw .missing(name) }

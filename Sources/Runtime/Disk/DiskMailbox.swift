@@ -1,7 +1,7 @@
 import Glibc
 import Model
 
-/// A queue from many threads to one consumer thread, which sleeps while there is nothing urgent.
+/// A queue from many threads to one consumer thread. The consumer sleeps until an urgent element arrives.
 package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
     // The fields below are guarded by `mutex`.
     private var elements: [Element] = []
@@ -31,8 +31,8 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
 
     /// Enqueues an element, and wakes the consumer if the element is urgent enough.
     ///
-    /// For an urgent element, this method always signals the consumer. It does not rely on an earlier
-    /// ``enqueue(_:_:)``, because the caller of that method may not have called ``wake()`` yet.
+    /// An urgent element always causes a signal, even if ``enqueue(_:_:)`` has already told another thread to call
+    /// ``wake()``. That thread may not have made the call yet.
     package func put(_ element: Element, _ urgency: Urgency = .now) {
         if add(element, urgency).isUrgent { wake() }
     }

@@ -9,7 +9,8 @@ extension LogLoop {
         do { report(try log.beginRepairs()) } catch { notify(.maintenanceFailed(error)) }
     }
 
-    /// Returns the next part of the closed segments to check; nil if the scrub has reached the end of them.
+    /// Returns the next part of the closed segments that the scrub must check. Returns nil if the scrub has checked
+    /// them all.
     mutating func beginScrub() -> ScrubTicket? {
         let ticket = log.beginScrub()
         if ticket == nil { endScrubPass() } else { scrubAt = .distantFuture }

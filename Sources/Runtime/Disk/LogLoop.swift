@@ -29,8 +29,8 @@ struct LogLoop: ~Copyable {
     /// The deadline for syncing what has been written.
     private var syncAt = MonotonicTime.distantFuture
     private var compactAt: MonotonicTime
-    /// When to write the next batch of records whose sync is deferred because no publisher waits for it.
-    /// `.distantFuture` if no more such records are arriving.
+    /// When to write the next batch of non-urgent records. A record is non-urgent if no publisher waits for its sync.
+    /// The value is `.distantFuture` while no non-urgent records arrive.
     private var nextWriteAt = MonotonicTime.distantFuture
 
     /// The longest time that non-urgent elements stay queued. See ``LogThread/enqueue(_:bytes:)``.
@@ -105,8 +105,8 @@ struct LogLoop: ~Copyable {
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
         if let syncStartedAt, !isSlow, !hasFailed { next = min(next, syncStartedAt + settings.slowSyncLimit) }
-        // An overdue sync needs no timer. It can start only after the running sync, and the end of that sync wakes the
-        // thread.
+        // If the next sync is overdue, another sync is still running. No timer is needed then, because the thread is
+        // woken when the running sync ends.
         return syncAt > now ? min(next, syncAt) : next
     }
 
@@ -228,7 +228,8 @@ struct LogLoop: ~Copyable {
         pending = []
     }
 
-    /// Appends a batch. If the disk is full, uses the disk reserve, but only if a pending record will free space.
+    /// Appends a batch. If the disk is full, the append may use space that is reserved for this case. It does so only
+    /// if one of the pending records will free space, such as the deletion of a topic.
     private mutating func append(_ batch: [Sequenced]) throws(StorageError) {
         guard isStalled, pending.contains(where: \.record.makesRoom) else { return try log.append(batch) }
         try log.appendWithReserve(batch)
@@ -301,9 +302,9 @@ struct LogLoop: ~Copyable {
         }
     }
 
-    /// - Parameter isRetry: true if the first attempt did not find a message where the index said it was. The message
-    ///   may have been moved, or it may be damaged. The retry can tell which, because it reads on the log thread, where
-    ///   segments cannot change.
+    /// - Parameter isRetry: true if the first attempt did not find a message at the position given by the index. The
+    ///   message was either moved or damaged. The retry finds out which of the two happened: it reads on the log
+    ///   thread, so no segment can change during the read.
     private mutating func answer(
         _ read: TopicRead, isRetry: Bool = false, _ reply: @escaping ReadQueue.Reply<TopicPage>
     ) {

@@ -43,9 +43,9 @@ package final class LogThread: Sendable {
         /// no publisher is waiting for the sync. Default 25 ms. Waking the log thread for each record would cost more
         /// than writing the record.
         package var writeDelay: Duration = .milliseconds(25)
-        /// The longest time between the arrival of a record and its sync, if no publisher is waiting for the sync.
-        /// Default 50 ms. This applies to messages published with `accepted`. A separate sync for each of them would
-        /// cost more than all other work.
+        /// The longest time between the arrival of a record and its sync. Default 50 ms. The delay applies only if no
+        /// publisher is waiting for the sync, as for messages published with `accepted`. Syncing each of these messages
+        /// separately would cost more than all other work.
         package var syncDelay: Duration = .milliseconds(50)
         /// How long a sync may take before the node refuses publishes. Must be shorter than the timeout of a publish
         /// that waits for `stored`. Default 3 s.
@@ -124,12 +124,12 @@ package final class LogThread: Sendable {
     }
 
     /// Enqueues a batch as ``append(_:)`` does, but does not wake the thread. Returns whether the caller must call
-    /// ``wake()``.
+    /// ``wake()``. Two kinds of records usually need no wakeup:
     ///
-    /// - Messages of memory topics do not wake the thread until 1 MiB is queued. They are needed only for reads, and a
-    ///   read cannot overtake them because it goes through the same queue.
-    /// - If nobody waits for the sync of a series of records, only the first record wakes the thread. The later records
-    ///   are written in batches, every ``Settings/writeDelay``.
+    /// - Messages of memory topics, until 1 MiB is queued. The log needs them only to answer reads. A read goes through
+    ///   the same queue, so it always sees the messages that were enqueued before it.
+    /// - Records whose sync nobody waits for. In a steady flow of them, only the first wakes the thread. The thread
+    ///   then writes the others in batches, every ``Settings/writeDelay``.
     ///
     /// - Parameter bytes: approximate size of the batch in memory, from ``LogLoop/cost(of:)``.
     package func enqueue(_ batch: [Sequenced], bytes: Int) -> Bool {
@@ -174,7 +174,7 @@ package final class LogThread: Sendable {
         mailbox.put(.statistics(topics, reply))
     }
 
-    /// Reads the records of one origin. `reply` is called on the log thread.
+    /// Reads the records that one `Origin` (one process of a node) has written. `reply` is called on the log thread.
     package func scan(_ scan: JournalRead, reply: @escaping @Sendable (Result<JournalChunk, StorageError>) -> Void) {
         mailbox.put(.scan(scan, reply))
     }

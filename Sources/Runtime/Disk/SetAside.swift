@@ -5,9 +5,10 @@ import Model
 /// Moves a node's data into a subfolder after the cluster has removed the node. A new node can then start in the same
 /// directory.
 ///
-/// Nothing is deleted. All `.roost` files are moved except the disk reserve, which holds no data. The identity file is
-/// moved last. If the process crashes during the move, the directory therefore still belongs to the removed node, and
-/// the next start moves the remaining files.
+/// Nothing is deleted. All `.roost` files are moved, except the file that only reserves disk space.
+///
+/// The identity file is moved last. If the process crashes during the move, the next start still finds the identity of
+/// the removed node, and moves the remaining files.
 enum SetAside {
     /// The name of the subfolder that receives the data of the node with this identity.
     static func folder(of identity: IdentityFile) -> String { "set-aside-\(identity.node)-\(identity.epoch)" }

@@ -6,7 +6,7 @@ package struct ClusterStatus: Sendable, Equatable {
     package let identity: NodeIdentity
     /// All known members including this node, sorted by name.
     package let members: [Member]
-    /// The records that this node holds: one position for each journal.
+    /// Which records this node holds. For each journal (sequence of records), it gives the position of the last one.
     package let vector: VersionVector
     /// A hash of `vector`. Nodes that hold the same records have the same digest.
     package let digest: UInt64

@@ -22,8 +22,9 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     func reportPresence(_ events: [PresenceEvent])
     /// Tells every client event loop which nodes are alive, and which of them are unreachable.
     func reportPeers(_ peers: LivingPeers)
-    /// Delivers a message from another event loop to an event loop of this node. If `peer` is nil, the message could
-    /// not be sent, and `loop` is the loop that tried to send it.
+    /// Delivers a message that one event loop has sent to another. `loop` is the receiving loop on this node.
+    ///
+    /// If `peer` is nil, the message could not be sent and is being returned. `loop` is then the loop that sent it.
     func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?)
     /// Reports the oldest version of the inter-node wire format that a living member uses.
     func reportLowestWireVersion(_ version: UInt8)
@@ -169,8 +170,8 @@ package final class ControlDriver: Sendable {
 
     /// Reports that all records up to a local sequence number are durable.
     ///
-    /// The loop is woken only if `isAwaited` is true or a peer is connected. Otherwise it processes the notification
-    /// with the next input or after ``wakeForPendingSync()``.
+    /// The control loop is woken only if `isAwaited` is true or a peer is connected. Otherwise the notification stays
+    /// queued until the next input arrives or ``wakeForPendingSync()`` is called.
     func synced(through sequence: UInt64, isAwaited: Bool) {
         let mustWake = inbox.withLock { inbox in
             inbox.append([.synced(through: sequence)])
@@ -280,7 +281,8 @@ package final class ControlDriver: Sendable {
         if isLate { wake() }
     }
 
-    /// Combines consecutive changes of the same kind. A client may subscribe to thousands of topics at once.
+    /// Combines consecutive changes of interest (needed topics) into one input, and does the same for presence. This
+    /// matters because a client may subscribe to thousands of topics at once.
     private static func merged(_ inputs: [ControlPlane.Input]) -> [ControlPlane.Input] {
         guard inputs.count > 1 else { return inputs }
         var merged: [ControlPlane.Input] = []

@@ -11,9 +11,10 @@ package func raiseDescriptorLimit() -> Int {
 }
 
 extension FrontSettings {
-    /// Lowers the connection limit to what this number of file descriptors allows.
+    /// Lowers the connection limit so that the process needs at most `descriptors` file descriptors.
     ///
-    /// Some descriptors are kept for log files, peers, and connections that are accepted only to be refused.
+    /// Some descriptors are set aside for log files and peers. Others are needed to accept a client above the limit and
+    /// send it a refusal.
     package mutating func fit(descriptors: Int) {
         connectionMargin = min(connectionMargin, descriptors / 8)
         let others = min(256, descriptors / 4) + BusSettings.unauthenticatedLimit(descriptors: descriptors)

@@ -102,8 +102,8 @@ extension Engine {
         return nil
     }
 
-    /// Returns a refusal if a living member uses a wire format older than `version`. Such a member could not read the
-    /// new record.
+    /// Returns a refusal if a living member uses a wire format older than `version`. Call it before writing a kind of
+    /// record that older versions cannot read.
     func refusalOfOldVersions(
         _ version: UInt8 = WireVersions.departures, _ what: String = "members can be removed"
     ) async -> Refusal? {

@@ -27,9 +27,8 @@ extension Engine {
         return .success(ledger.read { $0.registry.forgottenCount })
     }
 
-    /// Purges the names of deleted topics automatically once there are too many. The automatic purge runs only if every
-    /// member is alive and supports purge records. A purge that an operator requests is less strict: it checks only the
-    /// living members.
+    /// Purges the names of deleted topics once there are too many. It does so only if every member is alive and its
+    /// version supports purging. (An operator can request a purge even while some members are down.)
     func forgetManyDeletedNames() async {
         let isDue = ledger.read { !$0.registry.isPurged && $0.registry.deletedCount >= Self.deletedNameLimit }
         guard isDue, ledger.trouble == nil else { return }

@@ -78,8 +78,9 @@ extension Engine: NodeServices {
 
     package func afterSending(_ done: @escaping @Sendable () -> Void) { control.ask({ _ in true }) { _ in done() } }
 
-    /// Delivers a message from another event loop to an event loop of this node. If `peer` is nil, the message could
-    /// not be sent, and `loop` is the loop that tried to send it.
+    /// Delivers a message that one event loop has sent to another. `loop` is the receiving loop on this node.
+    ///
+    /// If `peer` is nil, the message could not be sent and is being returned. `loop` is then the loop that sent it.
     package func deliver(_ bytes: [UInt8], to loop: Int, from peer: NodeID?) {
         do throws(FormatError) {
             let peerMessage = try PeerMessage(bytes)

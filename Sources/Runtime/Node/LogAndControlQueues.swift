@@ -3,9 +3,11 @@ import Synchronization
 
 /// The queues of the log thread and the control plane, which receive every sequenced record.
 ///
-/// The ledger and the control plane need each other, so this object starts out unconnected. First create the ledger
-/// with this object, then create the control plane, and then call ``connect(log:control:)``. Nothing may be sequenced
-/// before that call.
+/// The ledger and the control plane depend on each other, so they are set up in three steps:
+///
+/// 1. Create the ledger with this object.
+/// 2. Create the control plane.
+/// 3. Call ``connect(log:control:)``. No record may be sequenced before this call.
 final class LogAndControlQueues: RecordQueues {
     private let state = Mutex(State())
 

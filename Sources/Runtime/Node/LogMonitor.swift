@@ -34,10 +34,10 @@ final class LogMonitor: Sendable {
         case .durable(let sequence, let isAwaited):
             let isReplicationAwaited = loops.reportDurable(through: sequence)
             control?.synced(through: sequence, isAwaited: isAwaited)
-            // A loop can be waiting for replication even if `isAwaited` is false. For example, a client may publish a
-            // duplicate of an earlier message and ask for `replicated`. The control plane is woken in either order of
-            // events. If the loop starts to wait first, this line wakes the control plane. If the sync finishes first,
-            // the loop wakes the control plane when it starts to wait.
+            // An event loop may be waiting for replication even though `isAwaited` is false. This happens, for example,
+            // if a client publishes a duplicate of an earlier message and asks for `replicated`. The control plane must
+            // then be woken to process this sync. (If the event loop starts to wait only after the sync, it wakes the
+            // control plane itself.)
             if isReplicationAwaited { control?.wakeForPendingSync() }
         case .stalled(let error):
             logger.error("the disk cannot be written: publishes are refused", metadata: ["error": "\(error)"])

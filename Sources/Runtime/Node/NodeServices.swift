@@ -9,7 +9,8 @@ package protocol NodeServices: Sendable {
     /// Registers a client event loop. Called once per loop, on that loop, before it accepts connections.
     func register(_ port: FrontPort, loop: Int) -> LoopStart
 
-    /// Called when a loop starts to wait for ``FrontPort/replicated(through:)``. The records may be durable already.
+    /// Called when a loop starts to wait for records to be replicated (``FrontPort/replicated(through:)``). The local
+    /// sync of these records may have completed before this call.
     func replicasAreAwaited()
 
     /// Reads from the log.
@@ -66,8 +67,8 @@ package protocol NodeServices: Sendable {
     ///   risky, because this node may be on the smaller side of a network partition.
     func forget(_ member: String, isForced: Bool, user: String) async -> Result<RemovedMember, Refusal>
 
-    /// Makes every node replace the names of deleted topics with short hashes (fingerprints). This also applies to
-    /// topics that are deleted later. Returns how many names have been replaced.
+    /// Makes every node replace the names of deleted topics with short hashes (fingerprints). From then on, the nodes
+    /// do the same whenever a topic is deleted. Returns how many names have been replaced.
     func forgetDeletedNames(user: String) async -> Result<Int, Refusal>
 
     /// Publishes an action of a user to `$audit`. Failures are logged.

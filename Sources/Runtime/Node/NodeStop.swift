@@ -41,9 +41,10 @@ struct NodeStop {
         }
     }
 
-    /// Moves all clients to other nodes within `window`, and waits until they have disconnected. Then saves the
-    /// progress of the queue groups. Without this, the node that takes over a group would deliver acknowledged messages
-    /// again.
+    /// Moves all clients to other nodes within `window`, and waits until they have disconnected.
+    ///
+    /// Then saves the progress of the queue groups, so that the node that takes over a group does not redeliver
+    /// acknowledged messages.
     static func drain(_ front: Front, _ engine: Engine, window: Duration) async {
         let nodes = await engine.clusterStatus().alternativeAddresses
         // If there is no other node, disconnect the clients at once.

@@ -27,7 +27,7 @@ package final class SharedLedger: Sendable {
     private let clock: @Sendable () -> WallTime
     private let queues: any RecordQueues
     private let wakes: Mutex<[Int: @Sendable () -> Void]>
-    /// This node in its current epoch.
+    /// This node's current process, as the writer of records. It changes at every restart.
     let origin: Origin
     /// The last local sequence number that was assigned before this process started.
     private let restart: UInt64
@@ -57,7 +57,7 @@ package final class SharedLedger: Sendable {
         wakes = Mutex([:])
     }
 
-    /// Sets a closure that is called when the loop's mailbox is no longer empty.
+    /// Sets a closure that is called whenever records arrive in the loop's empty mailbox.
     package func onMailboxFilled(for loop: Int, _ wake: @escaping @Sendable () -> Void) {
         wakes.withLock { $0[loop] = wake }
     }
@@ -121,7 +121,8 @@ package final class SharedLedger: Sendable {
         state.withLock { $0.closed == nil && $0.takesDeletions } ? nil : trouble
     }
 
-    /// Atomically empties a loop's mailbox and returns the initial state for its shard.
+    /// Returns the initial state for an event loop's part of the broker (its shard). Empties the loop's mailbox in the
+    /// same atomic step.
     func start(_ loop: Int, of loops: Int) -> LoopStart {
         state.withLock { state in
             _ = state.mailboxes.drain(loop)
@@ -190,8 +191,8 @@ package final class LoopLedger: Ledger, Sendable {
         return shared.sequence(from: loop, defersWakeup: isSyncDeferred) { sequencer, batch in
             batch.reserveCapacity(drafts.count)
             return drafts.map { draft in
-                // Refuse a message with metadata while a living node runs an older version. That node cannot receive
-                // the message, so replication to it would stop here until it is upgraded.
+                // Refuse a message with metadata while a living node runs a version without metadata. Replication to
+                // that node would be stuck at this message until the node is upgraded.
                 guard draft.metadata == nil || allowsMetadata else { return .failure(Self.upgradeNeeded) }
                 return sequencer.publish(draft, at: now, into: &batch)
                     .mapError { Refusal($0, draft.topic, key: draft.key) }
@@ -201,8 +202,8 @@ package final class LoopLedger: Ledger, Sendable {
 
     package func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal> {
         if let trouble = shared.trouble { return .failure(.unavailable(trouble)) }
-        // Require Unicode normal form C. Clients compare names by code points, so a name in another form would not
-        // match the name that they use.
+        // Require Unicode normal form C. Clients compare names by code points, so they would treat two forms of the
+        // same name as different names.
         guard topic.source != nil || UserName.isComposed(topic.name.text) else {
             return .failure(.invalidMessage("the name of a new topic must be in Unicode's normal form C (NFC)"))
         }
@@ -323,8 +324,8 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     package func highWatermarks(matching filters: [TopicFilter]) -> [HighWatermark] {
         // Matching can be slow, so use a copy of the registry instead of holding the lock.
         let (registry, tree) = (registry, FilterTree(filters))
-        // Look up exact names directly instead of scanning all topics. Filters without wildcards are common, because
-        // every subscription to a topic that does not exist yet announces such a filter.
+        // Look up exact names directly instead of scanning all topics. Exact names are common here: a subscription to a
+        // topic that does not exist yet is announced as a filter without wildcards.
         let names = filters.compactMap(\.exact)
         let candidates = names.count == filters.count ? names.compactMap { registry.topic($0) } : registry.liveTopics
         let topics = candidates.filter { $0.durability == .memory && tree.hasMatch(for: $0.name) }

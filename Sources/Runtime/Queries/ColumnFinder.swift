@@ -10,8 +10,8 @@ import Model
 /// 2. If SQLite reports a missing column, search all messages for that field.
 /// 3. If no message has the field, refuse the query.
 struct ColumnFinder {
-    /// An error message lists at most `listed` fields. It suggests corrections only for names of up to `longestName`
-    /// bytes.
+    /// Limits for the error message about an unknown field. The message lists at most `listed` known fields. It
+    /// suggests a correction only if the unknown name has at most `longestName` bytes.
     private static let listed = 12
     private static let longestName = 100
 

@@ -51,9 +51,10 @@ final class QueryDatabase {
             }, Unmanaged.passUnretained(self).toOpaque())
     }
 
-    /// SQLite's in-memory file system, used for temporary tables and sort data. It allows a sort to be interrupted.
-    /// When SQLite can use temporary files, it sorts in blocks of 1 MiB (vdbesort.c). Without files, it sorts all data
-    /// in a single step.
+    /// SQLite's in-memory file system, which holds temporary tables and sort data.
+    ///
+    /// Without a file system, SQLite sorts all data in one step that cannot be interrupted. With a file system, it
+    /// sorts in blocks of 1 MiB (vdbesort.c), so a query can be stopped during a sort.
     private static let fileSystem = "memdb"
 
     /// The authorizer. It allows a statement to read the query's topics, to read the JSON tables (`json_each`,

@@ -3,12 +3,11 @@ import Glibc
 
 /// The functions that queries can call, including replacements for some of SQLite's.
 ///
-/// SQLite cannot be interrupted while it computes one function. So queries can use a built-in function only if its
-/// running time is linear in the size of its arguments.
+/// SQLite cannot be interrupted during a function call. A built-in function is therefore allowed only if its running
+/// time is linear in the size of its arguments.
 ///
-/// - The time of `instr`, `replace`, `trim`, `like` and `glob` is proportional to the product of two argument lengths.
-///   For texts of a megabyte, that means hours. Roost replaces these functions with interruptible versions that give
-///   the same results.
+/// - `instr`, `replace`, `trim`, `like` and `glob` take quadratic time, which means hours for texts of a megabyte.
+///   Roost replaces them with interruptible versions that give the same results.
 /// - `json_patch` is just as slow, and is not available.
 /// - `json_set` and `json_insert` are not available, because they overflow the stack for long paths.
 /// - Functions of newer SQLite versions are not available until their running time has been measured.

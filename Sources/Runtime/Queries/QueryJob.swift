@@ -6,8 +6,8 @@ import Synchronization
 
 /// Runs one query in time slices.
 ///
-/// Slices run one at a time on the service's threads. Other threads can only schedule a slice. Those threads access
-/// only `control`; all other state belongs to the slices.
+/// The slices run one after another on the threads of the ``QueryService``. Code outside a slice may access only
+/// `control`, to schedule the next slice.
 ///
 /// Backpressure: the query sends one chunk at a time. It sends the next only after the client has read the previous one
 /// and ``resume()`` is called.
@@ -74,9 +74,11 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         guardian.figures.sources = task.topics.map { QueryFigures.Source(topic: $0.name) }
     }
 
-    /// Returns the time and byte limits for the whole query. Normally each is the lower of the client's limit and the
-    /// node's limit. For a live query, only the client's limits are returned. The node's limits then apply separately
-    /// to each execution of the statement.
+    /// Returns the limits to report in the query's statistics.
+    ///
+    /// For time and bytes, the node's limit is used if the client has set none. If the client has set a limit, the
+    /// lower of the two is used. A live query is the exception: it keeps the client's limit even if that is higher,
+    /// because the node's limits apply separately to each execution of the statement.
     private static func limits(of query: Query, _ settings: QuerySettings) -> QueryLimits {
         var limits = query.limits
         let (time, bytes) = (limits.time ?? settings.time, limits.bytes ?? settings.bytes)
@@ -179,7 +181,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return plan
     }
 
-    /// When the size of a chunk is estimated, the first 32 bytes of each column name are not counted.
+    /// Only the part of a column name beyond this many bytes counts toward the estimated size of a chunk.
     private static let uncountedNameBytes = 32
 
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }

@@ -122,8 +122,8 @@ final class QueryPlan {
         var columns: [QueryColumn] = []
         var taken: Set<String> = []
         var counts: [String: Int] = [:]
-        /// The field names that earlier columns already use. Only a column that holds a whole message adds names to
-        /// this set: the names of the message's fields.
+        /// The top-level field names of the messages in earlier columns. Only columns that hold a whole message are
+        /// considered.
         var keys: Set<String> = []
         for (name, origin) in zip(names, origins) {
             let column = origin.map { tables[$0.table].columns[$0.column] }
@@ -158,8 +158,8 @@ final class QueryPlan {
     /// A value of the result. Restores its original type if SQLite lost it while sorting.
     private func value(_ column: Int) -> QueryValue {
         let value = cursor.value(column)
-        // In a compound query such as `UNION`, a plain column can mix values from several topics, so its type cannot be
-        // restored.
+        // In a compound query such as `UNION`, an ordinary column (neither a key nor a whole message) can mix values
+        // from several topics. The original type of its values is then unknown.
         guard let origin = origins[column], !isCompound || columns[column].role != .plain else { return value }
         let table = tables[origin.table]
         let restored = table.kinds[origin.column].restored(value)

@@ -11,8 +11,8 @@ package struct QuerySettings: Sendable {
     /// The maximum number of active queries on the node, including those that wait for their client or for messages.
     /// Default 64.
     package var queries = 64
-    /// The maximum number of active queries per user. Anonymous clients are counted by address. The limit is a quarter
-    /// of the node's limit, but at least 4, because a single connection may run 4 queries.
+    /// The maximum number of active queries per user. Anonymous clients with the same address count as one user. The
+    /// limit is a quarter of `queries`. It is never below 4, which is the limit for a single connection.
     var queriesPerUser: Int { max(4, queries / 4) }
     /// The number of queries that run at the same time. The others wait for their turn. Default 2.
     package var turns = 2

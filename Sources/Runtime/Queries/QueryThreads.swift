@@ -9,9 +9,11 @@ final class QueryThreads: Sendable {
     private static let limit = 64
     /// How long an idle thread waits for work before it ends, in seconds.
     private static let timeout = 10.0
-    /// The stack size in bytes: 1 KiB for each byte of the longest allowed statement. SQLite recurses without a limit
-    /// on some statements. For example, `VALUES` with a window function uses 0.5 KiB of stack for every 4 bytes of
-    /// text. The system allocates only the pages that are used.
+    /// The stack size in bytes: 1 KiB for each byte of the longest allowed statement.
+    ///
+    /// For some statements, the depth of SQLite's recursion grows with the length of the text. For example, `VALUES`
+    /// with a window function uses 0.5 KiB of stack for every 4 bytes of text. The large stack is cheap, because the
+    /// system allocates only the pages that are used.
     private static let stackSize = SQLStatement.limit * 1_024
 
     private struct State {
@@ -164,7 +166,7 @@ package enum QueryOwner: Hashable, Sendable {
 /// The shared state of all queries of one owner.
 final class QueryShare: Sendable {
     let memory: MemoryBudget
-    /// Identifies when one of the owner's queries last got a time slice. Slices are numbered in ascending order.
+    /// The number of the latest time slice that any of the owner's queries got. Slices are numbered in ascending order.
     let lastTurn = Atomic<UInt64>(0)
     private let open = Atomic<Int>(0)
 

@@ -22,7 +22,7 @@ enum TopicColumn: Equatable {
     /// A field of the key, if the key is JSON.
     case keyField([FieldPath])
 
-    /// The columns of every topic. `*` never includes the last two.
+    /// The columns that every topic has. `SELECT *` never includes `__keysize` and `__valuesize`.
     static let common: [(name: String, column: TopicColumn)] = [
         ("_key", .key), ("_value", .value), ("_offset", .offset), ("_partition", .partition),
         ("_timestamp", .timestamp), ("_user", .user), ("_event", .event), ("__keysize", .keySize),

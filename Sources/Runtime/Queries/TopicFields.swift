@@ -59,8 +59,8 @@ struct TopicFields {
         }
         switch catalog.find(steps) {
         case .field(let path):
-            // The field that was found may differ from the statement in upper and lower case. Try the statement's exact
-            // spelling first, because messages that were not searched may use that spelling.
+            // The statement may spell the field in a different case, for example `userid` for `userId`. Try the
+            // statement's spelling first, because messages that were not searched may use it.
             let written = FieldPath(
                 steps.map { step in
                     if case .likeMember(let key) = step { .member(key) } else { step }

@@ -2,7 +2,7 @@ import Broker
 import Journal
 import Model
 
-/// Reads a topic's messages page by page, ordered by time and origin.
+/// Reads a topic's messages page by page. They are ordered by time, and then by the node process that wrote them.
 struct TopicScan {
     /// The size of the first page and the maximum size. Pages start small and grow, so a query that needs only a few
     /// rows reads little data.

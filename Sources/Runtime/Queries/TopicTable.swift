@@ -6,7 +6,7 @@ import Model
 final class TopicTable {
     /// The number of recent messages from which the topic's fields are collected.
     static let sample = 1_000
-    /// The number of recent messages that are searched for a field first. This small sample usually contains it.
+    /// The search for a field starts with this many recent messages, which is usually enough to find it.
     private static let smallSample = 16
 
     let definition: TopicDefinition
@@ -25,8 +25,8 @@ final class TopicTable {
     private var known: [Int: TopicFields] = [:]
     /// Whether the messages that are read count against the query's limits.
     private(set) var countsMessages = true
-    /// The query sees only messages after `base` and up to the local sequence `through`. Both stay the same during one
-    /// execution of the statement (a pass).
+    /// The query sees only the messages after the cursor `base`, up to the local sequence number `through`. Neither
+    /// value changes while the statement is being executed.
     var base = Cursor()
     var through: UInt64
     /// The cursor up to which a live query has read.
@@ -165,9 +165,10 @@ final class TopicTable {
 
     /// The `CREATE TABLE` statement that declares the columns to SQLite.
     ///
-    /// Each column is declared with a type, for two reasons. First, SQLite can then compare a number with a text that
-    /// contains a number. Second, SQLite would treat a hidden column without a type as numeric, and the texts "007" and
-    /// "7" would be equal in that column (sqlite.org/datatype3.html, 3.1).
+    /// Each column is declared with a type, for two reasons (sqlite.org/datatype3.html, 3.1):
+    ///
+    /// - With a type, SQLite can compare the number 7 with the text "7".
+    /// - Without a type, SQLite would treat a `HIDDEN` column as numeric. The texts "007" and "7" would then be equal.
     var declaration: String {
         "CREATE TABLE topic("
             + columns.map { column in

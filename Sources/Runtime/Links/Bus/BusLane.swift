@@ -7,7 +7,8 @@ final class BusLane {
     let node: NodeID
     /// The peer's address.
     private(set) var hostPort: HostPort
-    /// When the next handshake message (hello) is due. No hello is due while there is a session with the peer.
+    /// When the next handshake message (hello) is due. Hellos are only scheduled while there is no session with the
+    /// peer.
     private(set) var helloTime: MonotonicTime
     /// Whether the socket cannot accept more data at present.
     private(set) var isBlocked = false

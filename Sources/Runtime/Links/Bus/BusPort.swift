@@ -4,7 +4,7 @@ import Model
 /// A connection that a peer opened to this node's bus port.
 final class BusConnection {
     let descriptor: Int32
-    /// The remote address, for the limit per address.
+    /// The remote address. It is used to count unauthenticated connections per address.
     let source: NetworkAddress?
     /// When the connection was accepted, or when it last delivered valid data.
     fileprivate(set) var heard: MonotonicTime
@@ -26,14 +26,15 @@ final class BusConnection {
 
 /// The listening side of the bus, with limits that protect the node from unauthenticated connections.
 ///
-/// Anyone who reaches the port can connect. A connection must authenticate within ``BusSettings/authenticationTimeout``
-/// by sending a frame encrypted with the cluster key. At most ``BusSettings/unauthenticatedLimit`` connections may be
-/// unauthenticated. At that limit, each new connection evicts another: the port finds the address with the most
-/// unauthenticated connections, and closes the oldest of them. An attacker who floods the port from a few addresses
-/// therefore cannot evict connections from other addresses.
+/// Anyone who reaches the port can connect. A connection authenticates by sending a frame that is encrypted with the
+/// cluster key. It must do so within ``BusSettings/authenticationTimeout``.
+///
+/// At most ``BusSettings/unauthenticatedLimit`` connections may be unauthenticated. Above that limit, the port finds
+/// the address with the most unauthenticated connections, and closes the oldest connection of this group. An attacker
+/// who floods the port from a few addresses therefore evicts only the attacker's own connections.
 final class BusPort {
-    /// How long the port stops accepting connections when the process runs out of file descriptors. If there is an
-    /// unauthenticated connection, the port closes that connection instead of pausing.
+    /// How long the port stops accepting connections when the process runs out of file descriptors. The port pauses
+    /// only if it cannot free a descriptor by closing an unauthenticated connection.
     private static let pause = Duration.milliseconds(100)
     /// The port accepts at most this many connections in a row, then goes back to reading frames.
     private static let turn = 64
@@ -90,9 +91,9 @@ final class BusPort {
 
     /// Records that a peer has authenticated on a connection.
     ///
-    /// The peer's earlier connections may be dead, so only a few are kept. Connections that have sent only handshake
-    /// messages (hellos) are closed first, because hellos can be replayed. After those, the connection that has been
-    /// silent longest is closed.
+    /// If the peer now has too many connections, one of its older connections is closed. A connection that has sent
+    /// only handshake messages (hellos) is chosen first, because an attacker could have replayed them. Otherwise, the
+    /// connection that has been silent longest is chosen.
     func markAuthenticated(_ connection: BusConnection, _ node: NodeID, inSession isInSession: Bool) {
         connection.heard = LinkClock.now()
         if isInSession { connection.isInSession = true }

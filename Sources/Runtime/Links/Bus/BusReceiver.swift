@@ -32,9 +32,9 @@ final class BusReceiver {
         port.close()
     }
 
-    /// Decides whether to buffer a long frame that is incomplete. A frame is buffered only if it is a handshake message
-    /// (hello) or belongs to an open session. Unauthenticated senders therefore cannot use up memory. Skipped frames
-    /// are counted.
+    /// Decides whether to buffer a long frame of which only the beginning has arrived. The frame is buffered only if it
+    /// is a handshake message (hello) or belongs to an open session. This keeps unauthenticated senders from using up
+    /// memory. Other frames are skipped and counted.
     private func wants(_ beginning: UnsafeRawBufferPointer, _ length: Int) -> Bool {
         switch SealedHeader.read(beginning) {
         case .failure(let reason): counters.drop(reason)

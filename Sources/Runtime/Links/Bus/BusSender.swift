@@ -2,8 +2,8 @@ import Glibc
 import Model
 import Synchronization
 
-/// The sending side of a bus. It executes commands, and encrypts and sends frames for the connections to all peers (the
-/// lanes).
+/// The sending side of a bus. It executes commands, and it encrypts and sends frames. It has one ``BusLane`` (an
+/// outgoing connection) for each peer.
 final class BusSender {
     /// Maximum number of frames that are sent to one peer before the sender continues with the next peer.
     private static let turn = 64
@@ -51,8 +51,8 @@ final class BusSender {
         return nil
     }
 
-    /// Sends the queued frames, but only if the queue contains nothing except frames. Other commands must run on the
-    /// send thread, because they may block, or may close a descriptor that the send thread is polling.
+    /// Sends the queued frames on the calling thread. Does nothing if any other kind of command is queued too. Only the
+    /// send thread may run those commands, because they can block, or close a descriptor that it is polling.
     ///
     /// - Returns: false if work is left for the send thread.
     func sendQueuedFrames() -> Bool {

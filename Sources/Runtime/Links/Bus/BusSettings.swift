@@ -20,7 +20,7 @@ package struct BusSettings: Sendable {
     package var authenticationTimeout = Duration.seconds(5)
     /// How long an incoming connection may be silent before it is closed. The peer then reconnects. Default 60 s.
     package var idleTimeout = Duration.seconds(60)
-    /// How many older connections of a peer are kept besides its latest one. Default 2.
+    /// Maximum number of authenticated incoming connections from one peer. Default 2.
     package var connectionsPerPeer = 2
     /// How long to wait before the first handshake message (hello) to a peer is repeated. The wait doubles with each
     /// further hello, until a session opens. Default 200 ms.

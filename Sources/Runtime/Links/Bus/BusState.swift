@@ -26,7 +26,7 @@ struct BusState {
         }
     }
 
-    /// The size of the frames queued for one peer, here and in ``BusSender``.
+    /// The total size of the frames that wait to be sent to one peer, both in `commands` and in ``BusSender``.
     struct Queue {
         /// The total size of the frames, in bytes.
         var bytes = 0

@@ -1,6 +1,7 @@
 import Model
 
-/// Splits the bytes of an incoming connection into frames, as the receiving end of a nanomsg pipeline over TCP.
+/// Splits the bytes of an incoming TCP connection into frames. It implements the receiving end of nanomsg's pipeline
+/// protocol.
 ///
 /// Both sides start with a header of 8 bytes. Then the sender's frames follow, each with an 8-byte length prefix
 /// (nanomsg, `rfc/sp-tcp-mapping-01.txt`).

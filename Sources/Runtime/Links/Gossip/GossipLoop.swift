@@ -54,7 +54,7 @@ final class GossipLoop {
         addresses = GossipAddressBook(family: socket.family, settings: core.settings, resolver: resolver)
         helloSealer = HelloSealer(identity: core.identity, channel: .gossip, keys: core.keys, random: core.random)
         helloOpener = HelloOpener(identity: core.identity, channel: .gossip, keys: core.keys)
-        // The limit on the size of messages matters only on the bus. So gossip accepts peers with any message limit.
+        // Only the bus carries clients' messages. Gossip therefore accepts a peer whatever its maximum message size is.
         sessions = LinkSessions(
             identity: core.identity, bound: core.settings.peerLimit, frameLimit: .max, runsPerNode: 2)
         budget = TokenBucket(

@@ -24,7 +24,7 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case staleEcho
     /// A hello from a node that allows larger messages than this node can receive.
     case limitMismatch
-    /// A handshake message (hello) from a node that is not among the nodes that the bus should connect to.
+    /// A handshake message (hello) from a node that the bus was not asked to connect to.
     case stranger
     /// A connection to the bus that was closed before it authenticated. Either its time ran out, or the bus needed room
     /// for other connections.

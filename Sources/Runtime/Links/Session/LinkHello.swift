@@ -1,10 +1,12 @@
 import Model
 
-/// A handshake message. It identifies the sender and refers to the last hello that the sender received from the peer.
+/// A handshake message (hello). It identifies the sender, and repeats values from the last hello that the sender
+/// received from the peer.
 ///
-/// All hellos are padded to the same length, so an answer is never larger than the hello that it answers. Readers
-/// ignore the padding, so later versions can put new fields there. For example, `versions.highest` was added in this
-/// way. Older builds send zero in its place, and compare only the lowest version.
+/// All hellos are padded to the same length, so an answer is never larger than the hello that it answers.
+///
+/// Readers ignore the padding, so later versions can put new fields there. `versions.highest` is such a field. A build
+/// that is older than this field sends zero in its place, and checks only `versions.lowest`.
 package struct LinkHello: Equatable, Sendable {
     /// The version of this layout.
     package static let layout: UInt8 = 1

@@ -2,19 +2,19 @@ import Model
 
 /// The handshakes and sessions with other nodes on one link (the bus or gossip).
 ///
-/// A handshake consists of three messages, called hellos. A hello can have an *echo*, which repeats values from the
-/// other side's last hello:
+/// A handshake consists of three messages, called hellos. Each hello carries the id of the sender's process (its
+/// *boot*) and a challenge value (the *ticket*). An answer repeats these two values in its *echo*:
 ///
-/// - A → B: hello without an echo
-/// - B → A: hello with an echo of A. A opens the session.
-/// - A → B: hello with an echo of B. B opens the session.
+/// 1. A sends a hello without an echo.
+/// 2. B answers, and echoes A's values. A opens the session.
+/// 3. A answers, and echoes B's values. B opens the session.
 ///
-/// A session opens only if the hello echoes two values: the id of this process (its boot), and the *ticket*, a
-/// challenge value that this node has sent to the peer. The peer can learn the ticket only from a recent hello, so a
-/// replayed hello never opens or replaces a session. The node answers other hellos without storing any state.
+/// A node opens a session only if the echo contains its current boot and ticket. The peer can learn the ticket only
+/// from a recent hello, so a replayed hello never opens or replaces a session. If the echo is missing or wrong, the
+/// node answers but stores nothing.
 ///
-/// On the bus, each peer has one session, which is replaced when the peer restarts. The gossip link allows two sessions
-/// per node. After a restart, the membership protocol must reach both the old and the new process, to find out whether
+/// On the bus, each peer has one session, which is replaced when the peer restarts. Gossip allows two sessions per
+/// peer, one with its old process and one with its new process. The membership protocol needs both to find out whether
 /// the old process is still running.
 package struct LinkSessions: Sendable {
     /// A session with one process of a node.
@@ -59,8 +59,8 @@ package struct LinkSessions: Sendable {
     private let identity: LinkIdentity
     private let bound: Int
     private let frameLimit: Int
-    /// Maximum number of sessions per node: 1 on the bus, 2 for gossip. Gossip also allows a session with another
-    /// process that has this node's id.
+    /// Maximum number of sessions per node: 1 on the bus, 2 for gossip. If it is 1, hellos from another process with
+    /// this node's own id are refused.
     private let runsPerNode: Int
     private var sessions: [NodeID: [Session]] = [:]
     private var lastTicket: UInt64 = 1
@@ -191,14 +191,17 @@ package struct LinkSessions: Sendable {
         return clock
     }
 
-    /// Makes room for a new session with `node`, if needed. The session that has been silent longest is evicted. It is
-    /// one of the sessions with `node` if that node is at its session limit. Otherwise, if the total limit is reached,
-    /// it can be a session with any node.
+    /// Evicts a session if a new session with `node` would exceed a limit:
+    ///
+    /// - If `node` has too many sessions, one of them is evicted.
+    /// - Otherwise, if there are too many sessions in total, a session with any node is evicted.
+    ///
+    /// In both cases, the session that has been silent longest is chosen.
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if runsPerNode == 1, let replaced = own.first {
-            // `defaultTicket` can stay the same: the hello echoed the old session's ticket, and that ticket becomes
-            // invalid when the session is removed.
+            // There is no need to change `defaultTicket` to prevent a replay of this hello. The hello echoed the old
+            // session's ticket, which becomes invalid when that session is removed.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }

@@ -1,7 +1,7 @@
 /// Detects replayed frames by their counters.
 package struct ReplayGuard: Sendable {
-    /// A gossip packet is rejected as too old if its counter is lower than the highest received counter by this amount
-    /// or more.
+    /// How late a gossip packet may arrive. A packet is rejected if its counter is 1,024 or more below the highest
+    /// counter received so far.
     package static let window: UInt64 = 1024
 
     private var highest: UInt64
@@ -34,7 +34,8 @@ package struct ReplayGuard: Sendable {
 
     private mutating func mark(_ counter: UInt64) {
         if counter > highest {
-            // Clear the bits for the skipped counters. Those bits still describe older counters.
+            // Clear the bits for the counters that were skipped. The bitmap is a ring, so these bits still hold the
+            // values of older counters.
             for passed in 1...min(counter - highest, Self.window) {
                 let bit = (highest &+ passed) % Self.window
                 taken?[Int(bit / 64)] &= ~(1 << (bit % 64))
