@@ -144,8 +144,8 @@ struct RESTClient {
         let request = head
         do {
             return try await channel.executeThenClose { inbound, outbound in
-                // Write everything at once: the server may respond and close after the last byte, and another write
-                // would fail.
+                // Write the whole request in one call. The server may respond and close the connection as soon as it
+                // has the last byte. A separate write for `.end` would then fail.
                 var parts = [HTTPClientRequestPart.head(request)]
                 if let body { parts.append(.body(.byteBuffer(ByteBuffer(bytes: body)))) }
                 parts.append(.end(nil))

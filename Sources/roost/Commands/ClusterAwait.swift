@@ -41,8 +41,8 @@ extension ClusterCommand {
 private struct CatchingUp {
     /// The minimum number of members to wait for. It is needed because a node that has just started lists only itself.
     let fewest: Int
-    /// The position that every member must reach in each journal (sequence of records). It is the highest position that
-    /// any member had synced. The target is set once, in the first check in which all members answer.
+    /// The position that every member must reach in each journal (sequence of records). The target is set once, when
+    /// all members have answered for the first time. It is the highest position that any member has synced by then.
     private var target: [String: UInt64]?
 
     init(fewest: Int) { self.fewest = fewest }

@@ -83,8 +83,8 @@ final class InputLines: Sendable {
     private let semaphore: DispatchSemaphore
 
     init(_ single: String?, window: Int) {
-        // The semaphore is created with the value 0 and raised afterwards. Freeing a semaphore is an error while its
-        // value is below its initial value.
+        // Create the semaphore with the value 0, and then raise it to `window`. Dispatch does not allow a semaphore to
+        // be freed while its value is below its initial value.
         let semaphore = DispatchSemaphore(value: 0)
         for _ in 0..<window { semaphore.signal() }
         self.semaphore = semaphore

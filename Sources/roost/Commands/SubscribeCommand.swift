@@ -66,7 +66,7 @@ struct SubscribeCommand: AsyncParsableCommand {
         }
         defer { gaps.cancel() }
         for try await event in subscription {
-            // Write a message only once if several filters match it.
+            // If several filters match a message, write the message only once.
             if others.contains(where: { topicMatches($0, event.topic) }) { continue }
             // Messages beyond the requested count are not acknowledged, so they go to another group member.
             guard progress.write({ write(event) }) else { return }

@@ -76,7 +76,7 @@ private func line(for event: JSONView, isFollowing: Bool) -> String? {
     case "more": what = "\(column(type))\(count) subscribers on \(node) are not listed: use --user to see one"
     case "left-out": what = "\(column(type))\(count) events: there were too many"
     case "ready": return isFollowing ? "Tracing new messages. Press Ctrl-C to stop." : nil
-    // A message that arrives at a node is not printed. A line is printed only if a message fails to arrive.
+    // Print nothing when a message arrives at a node. Only a failure to arrive is worth a line.
     case "arrived": return nil
     default: what = "\(column(type))\(topic)\(reason)"
     }

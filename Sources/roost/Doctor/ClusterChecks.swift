@@ -19,8 +19,7 @@ struct ClusterChecks: Sendable {
         let name: String
         let id: String
         let state: String
-        /// Whether the first node can replicate to this member. The first node is the one that returned the member
-        /// list.
+        /// Whether the node that returned the member list can replicate to this member.
         let isConnected: Bool
         let address: ServerAddress?
         /// Why this member does not accept messages; nil if it accepts them.
@@ -32,7 +31,7 @@ struct ClusterChecks: Sendable {
         var lead: ClosedRange<Double>?
     }
 
-    /// Queries the first node for the members, and then each member for its status.
+    /// Gets the member list from the first node that responds, and then asks each member for its status.
     init(_ client: ClientOptions) async throws {
         let token = client.bearer
         self.token = token

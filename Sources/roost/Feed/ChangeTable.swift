@@ -1,6 +1,8 @@
-/// The tables and triggers that the feed adds to the source database. The change table lists the keys of changed rows.
-/// Each published table gets three triggers that write to the change table. A second table holds the feed's id. The
-/// feed adds these tables and triggers only with the operator's permission.
+/// The tables and triggers that the feed adds to the source database, if the operator allows it:
+///
+/// - A *change table*, which lists the keys of changed rows.
+/// - Three triggers on each published table, which write to the change table.
+/// - A table that holds the feed's id.
 struct ChangeTable {
     let file: SQLiteFile
 

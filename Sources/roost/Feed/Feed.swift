@@ -2,9 +2,11 @@ import Model
 
 /// Publishes a database: compares its tables with their topics once, then publishes changes.
 ///
-/// The topics are the only record of what was published. At each start, and after a schema change, the feed compares
-/// each table with its topic and publishes the differences. So nothing is lost or published twice, even if the database
-/// changed while the feed was stopped. The feed deletes an entry from its table of changes after the node has
+/// The feed keeps no record of what it has published, other than the topics themselves. At each start, and after a
+/// schema change, it compares each table with its topic and publishes the differences. So nothing is lost or published
+/// twice, even if the database changed while the feed was stopped.
+///
+/// Triggers record later changes in the ``ChangeTable``. The feed deletes an entry there after the node has
 /// acknowledged the changed row.
 final class Feed {
     private let file: SQLiteFile
@@ -17,11 +19,12 @@ final class Feed {
     private var (schema, comparedSchema): (Int64, Int64) = (-1, -1)
     private var id = ""
     private var warned: Set<String> = []
-    /// For each table, the number of the newest change that was included when the table was last compared with its
-    /// topic.
+    /// For each table, the number of the newest change at the time when the table was last compared with its topic.
+    /// Changes up to this number are already published.
     private var comparedThrough: [String: Int64] = [:]
-    /// For each published row, the number of the newest change that the published value includes. The feed always reads
-    /// the current value of a row. So the value may already include changes that the feed has not processed yet.
+    /// For each row, the number of the newest change that is already published. The feed always publishes the current
+    /// value of a row, which may include changes that are still in the change table. The feed skips those changes when
+    /// it reaches them.
     private var publishedThrough: [RowKey: Int64] = [:]
 
     /// The options that the operator chose.

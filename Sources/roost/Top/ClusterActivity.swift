@@ -18,7 +18,7 @@ struct ClusterActivity: Sendable {
         var published: Double?
         var delivered: Double?
         var connections: Double?
-        /// The number of records that this node has not replicated yet.
+        /// How many records this node is behind. It is the highest lag that any other node reports for this node.
         var lag: Double?
         /// CPU usage as a percentage of one core.
         var processor: Double?
@@ -53,7 +53,8 @@ actor ActivityWatch {
     private var counters: [String: (at: ContinuousClock.Instant, metrics: NodeMetrics)] = [:]
     private var heads: [String: (at: ContinuousClock.Instant, count: UInt64)] = [:]
     private var rates: [String: ClusterActivity.Topic] = [:]
-    /// The last topic that the previous update queried; nil if no topics follow it.
+    /// The name of the last topic in the previous update, where the next update continues. Nil if that update reached
+    /// the end of the topic list.
     private var lastName: String?
 
     /// The number of topics to query per update. Successive updates page through the remaining topics.

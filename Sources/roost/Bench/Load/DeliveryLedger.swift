@@ -1,7 +1,7 @@
 import Histogram
 
-/// Tracks published and delivered messages: finds lost, repeated and reordered messages for each subscriber and stream,
-/// and measures latency. A stream is one publisher's messages to one topic.
+/// Tracks published and delivered messages, and measures latency. A *stream* is one publisher's messages to one topic.
+/// For each subscriber and stream, the ledger finds lost, repeated and reordered messages.
 struct DeliveryLedger {
     /// The delivery errors so far; all 0 if there are none.
     struct Faults: Equatable, Sendable {

@@ -99,8 +99,8 @@ private struct RunProgress {
 
     func isOver(_ now: UInt64) -> Bool { now >= last || !hasMoreMessages }
 
-    /// The timeout for socket events, in milliseconds. With a fixed rate, the timeout is 0 during the last 2 ms before
-    /// a message is due. A wait can take a millisecond longer than requested, which would delay the message.
+    /// How long to wait for socket events, in milliseconds. A wait can last a millisecond longer than requested. To
+    /// publish on time at a fixed rate, the timeout is therefore 0 in the last 2 ms before a message is due.
     func timeout(at now: UInt64) -> Int32 {
         guard case .rate = pacing, hasMoreMessages else { return 100 }
         return due > now + 2_000_000 ? Int32(min(100, (due - now) / 1_000_000 - 1)) : 0

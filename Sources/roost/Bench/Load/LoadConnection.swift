@@ -50,12 +50,12 @@ struct LoadConnection {
         return result == 0 || errno == EINPROGRESS ? 0 : errno
     }
 
-    /// Turns off delayed acknowledgements, for a connection that only receives from now on.
+    /// Turns off delayed TCP acknowledgements. Call it when the connection has nothing more to send.
     ///
-    /// Once a socket has answered received data, Linux delays its TCP acknowledgements, in order to send them with the
-    /// next answer (tcp(7), `TCP_QUICKACK`). On loopback, late acknowledgements are processed inside the server's
-    /// `send`, which makes that call about a third slower. That would be unfair to brokers whose subscribers must send
-    /// something before they receive messages.
+    /// If a socket has replied to received data, Linux expects more replies, and holds back acknowledgements to send
+    /// them along (tcp(7), `TCP_QUICKACK`). On loopback, the kernel then processes these acknowledgements during the
+    /// server's `send`, which becomes about a third slower. This would affect only the brokers whose subscribers must
+    /// send requests, so the comparison would be unfair.
     func disableDelayedAcknowledgements() {
         var yes: Int32 = 1
         setsockopt(descriptor, Int32(IPPROTO_TCP), TCP_QUICKACK, &yes, socklen_t(MemoryLayout<Int32>.size))

@@ -39,7 +39,7 @@ struct LoadReport {
     /// The CPU time of this client during the measurement, in nanoseconds.
     var ownTime: UInt64 = 0
 
-    /// The servers' CPU time in microseconds per delivery, which is the same as seconds per million deliveries.
+    /// The servers' CPU time, in seconds per million deliveries.
     var cpuPerMillion: Double? {
         guard let before, let after, deliveries > 0 else { return nil }
         return Double(after.processorTime - min(before.processorTime, after.processorTime)) / 1e3 / Double(deliveries)
