@@ -23,7 +23,7 @@ struct Checkpoint: Sendable {
     /// The highest version of the checkpoint format that this build reads.
     ///
     /// Version 2 adds removed members, version 3 adds schedules, and version 4 adds the fingerprints (name hashes) of
-    /// deleted topics. The encoder writes the lowest version that can hold the content. An older build can therefore
+    /// deleted topics. The encoder writes the lowest version that can hold the content. As a result, an older build can
     /// read the checkpoint, as long as the cluster does not use the newer features.
     static let version: UInt8 = 4
     private static let magic: [UInt8] = Array("ROOSTCHK".utf8)

@@ -3,7 +3,7 @@ import Model
 /// The content of `identity.roost`: the node's id and its current epoch.
 package struct IdentityFile: Equatable, Sendable {
     package let node: NodeID
-    /// The node's current epoch.
+    /// The node's current epoch. Each start of the node begins a new epoch.
     package let epoch: Epoch
 
     package var origin: Origin { Origin(node: node, epoch: epoch) }
@@ -57,7 +57,8 @@ package struct IdentityFile: Equatable, Sendable {
             epoch: Epoch(start: start, after: known?.epoch, random: &random))
         do {
             do { try identity.store(storage) } catch StorageError.full {
-                // Only a running node can free disk space, so a full disk must not keep it from starting.
+                // The node must be able to start on a full disk, because it can delete old data only while it is
+                // running.
                 try DiskReserve.releaseBeforeStart(in: storage)
                 try identity.store(storage)
             }

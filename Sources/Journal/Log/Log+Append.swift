@@ -103,9 +103,9 @@ extension Log {
     ) {
         segments[number].add(record, sequence: sequence)
         vector.advance(record.origin, record.slot, to: record.position)
-        // The record depends on its origin's system records (changes to topics and members) up to `record.seen`. This
-        // node must have had those records when it accepted this record. Count them as received, even if some of them
-        // have been damaged since then.
+        // A node accepts a record only after it has the system records (changes to topics and members) that the record
+        // depends on. These are the origin's system records up to `record.seen`. So count them as received, even if
+        // some of them are damaged now.
         if record.position > 0 { vector.advance(record.origin, .system, to: record.seen) }
         epochs.observe(record.origin, at: record.time)
         switch record.body {
@@ -138,8 +138,8 @@ extension Log {
         holeAfter: UInt64?
     ) {
         let key = TopicGeneration(name: message.topic, generation: message.generation)
-        // A deleted generation of a topic has no index. If there is an index, the generation still exists, and there is
-        // no need to check the registry.
+        // Deleting a topic drops its index, so a topic with an index still exists. The registry needs to be checked
+        // only if there is no index.
         if let topic = topics.index(forKey: key) {
             let isNew = topics[valueAt: topic].append(
                 message, of: record, sequence: sequence, segment: number, position: position, size: size,
@@ -157,8 +157,7 @@ extension Log {
         guard let message = sequenced.record.message else { return }
         let key = TopicGeneration(name: message.topic, generation: message.generation)
         guard let index = topics.index(forKey: key) else {
-            // A deleted generation of a topic has no index. If there is an index, the generation still exists, and
-            // there is no need to check the registry.
+            // The topic has no index. Either this is its first message, or the topic was deleted.
             guard registry.ended(message.topic) < message.generation else { return }
             topics[key] = MessageIndex(deduplication: deduplication, ring: RecordRun())
             return keepInMemory(sequenced)

@@ -3,7 +3,7 @@ import Model
 extension Log {
     /// Writes and syncs a checkpoint, then deletes the previous one.
     ///
-    /// The log is synced first. Otherwise a crash could lose records that the checkpoint already counts.
+    /// The log is synced first. Otherwise a crash could lose records that the checkpoint lists as stored.
     package mutating func writeCheckpoint() throws(StorageError) {
         try syncNow()
         let (name, bytes) = (Checkpoint.name(of: appendedThrough), checkpoint(durable: durable).encode())
@@ -24,8 +24,8 @@ extension Log {
         checkpoint.lastSequence = appendedThrough
         checkpoint.durable = durable
         for key in topics.keys.sorted(by: { ($0.name, $0.generation) < ($1.name, $1.generation) }) {
-            // Skip memory topics. A ring buffer alone does not identify a memory topic, so check the registry too. A
-            // disk topic also has a ring buffer if two nodes created the topic with different durability.
+            // Skip memory topics. Having a ring buffer does not prove that a topic is a memory topic: a disk topic has
+            // one too if another node created the same topic as a memory topic. So also check the registry.
             guard let topic = topics[key], topic.ring == nil || registry.topic(key.name)?.durability == .disk else {
                 continue
             }

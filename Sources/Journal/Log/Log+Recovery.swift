@@ -6,9 +6,9 @@ extension Log {
     /// After a clean ``close()`` the saved indexes are loaded. Otherwise every segment is read, an unfinished write at
     /// the end is truncated, damaged parts are skipped, and the indexes are rebuilt.
     ///
-    /// - Parameter now: the current time. ``Recovered/recent`` keeps only the messages of one duplicate window, which
-    ///   ends at the newest message. Messages with a time after `now` cannot be the end of that window. Pass nil for no
-    ///   age limit.
+    /// - Parameter now: the current time, used to trim ``Recovered/recent``. The log finds the newest message whose
+    ///   time is not after `now`. Messages that are more than one duplicate window older than that message are left
+    ///   out. Pass nil for no age limit.
     package static func open(
         _ storage: any Storage, settings: LogSettings = LogSettings(), at now: WallTime? = nil
     ) throws(LogError) -> (log: Log, recovered: Recovered) {
@@ -25,11 +25,11 @@ struct Recovery {
     /// The location up to which the log is known to be durable, according to the checkpoint and the valid batch
     /// headers.
     var durable = LogLocation.start
-    /// The last local sequence before the most recent damage; nil if no damage was found.
+    /// The last local sequence number before the most recent damage; nil if no damage was found.
     var holeAfter: UInt64?
-    /// The local sequence of the last record that was read from a segment.
+    /// The local sequence number of the last record that was read from a segment.
     var readThrough: UInt64 = 0
-    /// The first local sequence of each segment whose file is missing.
+    /// The first local sequence number of each segment whose file is missing.
     var missing: Set<UInt64> = []
     /// The error for a record that has a correct checksum but could not be decoded.
     var refusal: FormatError?

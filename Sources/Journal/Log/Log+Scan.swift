@@ -3,7 +3,8 @@ import Model
 /// The state of one scan.
 private struct ScanProgress {
     var chunk: JournalChunk
-    /// The position that the scan has reached in each of the origin's journals, indexed by slot.
+    /// For each of the origin's journals, the position that the scan has reached. The array index is the journal's slot
+    /// (hash bucket of topics).
     var positions: [UInt64]
     /// The segment in which the scan found new damage. The scan's result ends before the damage.
     var suspect: UInt32?
@@ -85,7 +86,8 @@ extension Log {
             budget -= max(1, step.bytes.count)
             for each in step.found {
                 if case .damage(let range) = each, repairs.isEnabled, !segment.isKnownDamaged(range) {
-                    // Do not report these records as absent before the segment has been examined.
+                    // Stop at new damage. The records in the damaged range must not be reported as permanently missing
+                    // before the segment has been examined.
                     (progress.suspect, progress.chunk.isHeldUp) = (segment.number, true)
                     return false
                 }
@@ -141,9 +143,9 @@ extension Log {
         let cost = 64 + record.payloadCount
         guard cost <= left || progress.chunk.items.isEmpty else { return false }
         if scan.run == nil {
-            // A record depends on earlier system records (changes to topics and members). The receiving node rejects
-            // the record until it has received those records or knows that they are absent. So report absent system
-            // records first.
+            // A record depends on earlier system records (changes to topics and members). The receiving node needs
+            // either those system records or a note that they no longer exist. Otherwise it rejects this record. So add
+            // that note first.
             guard addAbsent(scan.origin, .system, through: record.seen, to: &progress),
                 addAbsent(scan.origin, record.slot, through: record.position - 1, to: &progress)
             else { return false }

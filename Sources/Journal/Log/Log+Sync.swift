@@ -5,7 +5,7 @@ package struct SyncTicket: Sendable {
     let files: [String]
     let directory: Bool
     let location: LogLocation
-    /// After the sync, every record up to this local sequence is durable.
+    /// After the sync, every record up to this local sequence number is durable.
     package let through: UInt64
 
     /// Performs the sync. Can be called on any thread.
@@ -49,8 +49,8 @@ extension Log {
         if durable >= segments.end { syncProgress.advance(to: durable, through: appendedThrough) }
     }
 
-    /// Must be called when a sync has failed. The log then accepts no more appends, because nobody knows which data the
-    /// operating system still holds.
+    /// Must be called when a sync has failed. The log then accepts no more appends, because the operating system may
+    /// have discarded data that was not synced.
     ///
     /// See Rebello et al., "Can Applications Recover from fsync Failures?", ATC 2020.
     package mutating func failed(_ error: StorageError) {

@@ -20,10 +20,10 @@ package struct Log: Sendable {
     var ringUsage = RingUsage()
     /// The registry (topics, members and schedules) that results from applying all records in the log.
     package internal(set) var registry = Registry()
-    /// The last appended position of every journal.
+    /// The last appended position of every journal (the records of one process for one group of topics).
     package internal(set) var vector = VersionVector()
     var epochs = Epochs()
-    /// The local sequence of the last appended record.
+    /// The local sequence number of the last appended record.
     package internal(set) var appendedThrough: UInt64 = 0
     var syncProgress = SyncProgress()
     var compaction = CompactionProgress()
@@ -45,7 +45,7 @@ package struct Log: Sendable {
     /// How duplicates of a message are recognized.
     var deduplication: MessageIndex.Deduplication { emptyIndex.deduplication }
 
-    /// Every record up to this local sequence survives a power failure.
+    /// Every record up to this local sequence number survives a power failure.
     package var durableThrough: UInt64 { syncProgress.through }
 
     /// The location in the files up to which everything is durable.

@@ -2,7 +2,7 @@ import Model
 
 /// What was found when a log was opened.
 package struct Recovered: Sendable {
-    /// The last local sequence in the log or its checkpoint.
+    /// The last local sequence number in the log or its checkpoint.
     package var lastSequence: UInt64 = 0
     package var vector = VersionVector()
     package var registry = Registry()

@@ -109,8 +109,8 @@ extension Recovery {
                 }
                 indexPending(&pending, in: number)
                 addHole(range, in: number)
-                // If the damage continues into the part that was never synced, truncate the log where the synced part
-                // ends.
+                // The damage starts in synced data and continues into data that was never synced. Truncate the log at
+                // the end of the synced data.
                 if range.upperBound == end, !isDurable(firstSequence, end - 1) {
                     return endLog(at: max(durable.length, start), of: end, pending: &pending, in: number)
                 }

@@ -2,7 +2,7 @@ import Model
 
 /// What the log keeps in memory about one segment file.
 package struct Segment: Sendable {
-    /// The segment's number, starting at 1. It is valid until the indexes are rebuilt. A segment with a higher
+    /// The segment's number, starting at 1. It can change when the indexes are rebuilt. A segment with a higher
     /// `firstSequence` has a higher number.
     package let number: UInt32
     /// The local sequence number in the file's name. No record in the file has a lower number.
@@ -54,7 +54,7 @@ package struct Segment: Sendable {
         positions.advance(record.origin, record.slot, to: record.position)
     }
 
-    /// Where to start reading the file to find the records from this local sequence onward.
+    /// Where to start reading the file to find the records from this local sequence number onward.
     func start(for sequence: UInt64) -> Int {
         var low = 0
         var high = marks.count

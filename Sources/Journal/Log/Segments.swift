@@ -4,7 +4,7 @@ package struct Segments: Sendable {
     package private(set) var all: [Segment] = []
     /// The index of each segment in `all`, by its number.
     private var indexes: [UInt32: Int] = [:]
-    /// The numbers of all segments. Later segments have higher numbers and higher sequences.
+    /// The numbers of all segments. Later segments have higher numbers and higher local sequence numbers.
     package private(set) var order: [UInt32] = []
     /// The number that the next segment gets.
     package private(set) var nextNumber: UInt32 = 1

@@ -1,6 +1,6 @@
 /// How much of the log survives a power failure, and what the next sync must include.
 package struct SyncProgress: Sendable {
-    /// Every record up to this local sequence survives a power failure.
+    /// Every record up to this local sequence number survives a power failure.
     package private(set) var through: UInt64 = 0
     /// The location in the files up to which everything is durable.
     package private(set) var location = LogLocation.start
@@ -22,7 +22,7 @@ package struct SyncProgress: Sendable {
     /// Must be called when a sync that includes the directory is about to be performed.
     package mutating func markDirectoryIncluded() { isDirectoryDirty = false }
 
-    /// Marks everything up to a location and a local sequence as durable.
+    /// Marks everything up to a location and a local sequence number as durable.
     package mutating func advance(to location: LogLocation, through sequence: UInt64) {
         self.location = max(self.location, location)
         through = max(through, sequence)

@@ -21,7 +21,8 @@ struct ClockOffsets: Sendable {
 
     /// Converts a time from the clock of the node `origin` to this node's clock.
     ///
-    /// If that node has not reported its clock, this method uses the known offset that is closest to zero.
+    /// If that node has not reported its clock, this method borrows the offset of another node: the offset that is
+    /// closest to zero.
     func localTime(of time: HybridTime, from origin: Origin) -> HybridTime {
         if origin == own { return time }
         let offset = offsets[origin.node] ?? offsets.values.min { $0.magnitude < $1.magnitude } ?? 0

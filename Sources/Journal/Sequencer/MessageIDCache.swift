@@ -1,7 +1,8 @@
 import DequeModule
 import Model
 
-/// The message ids seen within the duplicate window, used to detect repeated publishes. Bounded by age and count.
+/// The message ids seen within the duplicate window, used to detect repeated publishes. Both the age and the number of
+/// the ids are limited.
 ///
 /// The age of an id is measured from its arrival, by this node's clock, and the oldest ids are evicted first. A message
 /// with a wrong timestamp in the future therefore cannot make other ids expire.
@@ -10,8 +11,8 @@ struct MessageIDCache {
     private struct Known {
         var receipt: Receipt
         let arrival: HybridTime
-        /// Set if another origin published the message first and this node then stored a copy of its own: the local
-        /// sequence number of that copy.
+        /// The local sequence number of this node's own copy of the message; nil if there is none. Such a copy can
+        /// exist only if another origin (a process of a node) published the message first.
         var duplicate: UInt64?
     }
 
@@ -51,8 +52,8 @@ struct MessageIDCache {
     /// Whether two times are close enough to belong to copies of the same message.
     func isNear(_ time: HybridTime, _ other: HybridTime) -> Bool { time.isWithin(settings.window, of: other) }
 
-    /// If another origin published the message first and this node stored a copy of its own, returns the local sequence
-    /// number of that copy.
+    /// The local sequence number of this node's own copy of a message that another origin (a process of a node)
+    /// published first; nil if there is no such copy.
     func duplicate(of key: RepeatKey) -> UInt64? { messages[key]?.duplicate }
 
     mutating func setDuplicate(of key: RepeatKey, sequence: UInt64) { messages[key]?.duplicate = sequence }

@@ -23,8 +23,8 @@ struct RowHeads: Sendable {
     struct Change {
         let version: RowVersion
         let event: RowEvent
-        /// The value of the row being deleted. It is nil if the change is not a deletion, or if the row has changed
-        /// since the value was read.
+        /// The value of the row being deleted. It is nil if the change is not a deletion, or if the row changed after
+        /// the caller read its value.
         var formerPayload: [UInt8]?
     }
 
@@ -48,8 +48,8 @@ struct RowHeads: Sendable {
         guard known != nil || hasRoom(for: draft) else { return .failure(.rowLimit(limit)) }
         let readers: RowReaders?
         switch wish.readers {
-        // A deletion carries the row's last value to subscribers. Keep the row's readers, so that only they can see
-        // that value.
+        // A deletion carries the row's last value to subscribers. Keep the row's list of allowed readers, so that
+        // nobody else can see that value.
         case _ where isEnd: readers = known?.readers
         case .changed(let given): readers = given
         case .kept: readers = event == .create ? nil : known?.readers
@@ -61,8 +61,8 @@ struct RowHeads: Sendable {
     }
 
     private func hasRoom(for draft: Draft) -> Bool {
-        // `$consumers` is exempt here, because it has its own limit. Otherwise, a user who fills the tables could
-        // prevent all other users from storing their sessions.
+        // The row limit does not apply to `$consumers`, which has a limit of its own. If it did apply, one user could
+        // fill the tables and so prevent all other users from storing their sessions.
         count < limit || draft.topic == .consumers
             || count - limit < reserve(beyond: limit, forUserWith: reserveUse[draft.publisher, default: 0])
     }

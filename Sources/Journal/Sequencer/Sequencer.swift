@@ -9,7 +9,7 @@ import Model
 package struct Sequencer: Sendable {
     /// This node in its current epoch.
     package let origin: Origin
-    /// The last assigned local sequence.
+    /// The last assigned local sequence number.
     package private(set) var sequence: UInt64
     /// The last position of every journal on this node, including records that are not synced yet.
     package private(set) var vector: VersionVector
@@ -132,23 +132,25 @@ package struct Sequencer: Sendable {
         // The timestamps may be far apart only because one node's clock is wrong. Try the arrival time instead.
         guard let known = recent.find(key, arrivedNear: time) else { return nil }
         if known.time > time {
-            // The original's timestamp is in the future. If this node must write a record of its own for the draft,
-            // treat the draft as a new message. As a copy, the record would inherit the future timestamp, and this
-            // node's clock would jump to that time after a restart.
+            // The original's timestamp is in the future. A stored copy would inherit that timestamp, and after a
+            // restart this node's clock would jump forward to it. So if the draft must be stored as a record of its
+            // own, treat it as a new message and not as a copy.
             return draft.needsOwnRecord ? nil : known
         }
         let written = clockOffsets.localTime(of: known.time, from: known.partition.origin)
         return recent.isNear(written, time) ? known : nil
     }
 
-    /// Chooses the timestamp for this node's own copy of a message. Normally this is the current time. But nodes
-    /// recognize two messages as copies only if their timestamps are close. So if this node's clock is too far ahead,
-    /// the copy gets the original's timestamp plus one tick.
+    /// Chooses the timestamp for this node's own copy of a message.
+    ///
+    /// Nodes recognize two messages as copies only if their timestamps are close. The copy gets the current time if
+    /// that is close enough to the original's timestamp. Otherwise it gets the original's timestamp plus one tick.
     private func timeOfCopy(of known: Receipt, at time: HybridTime) -> HybridTime {
         recent.isNear(known.time, time) ? time : HybridTime(rawValue: known.time.rawValue.addingWithSaturation(1))
     }
 
-    /// Sequences the creation of a topic. The topic gets the first generation number after those that were deleted.
+    /// Sequences the creation of a topic. If a topic with this name was deleted earlier, the new topic gets the next
+    /// generation number.
     ///
     /// - Parameter source: for a dead-letter topic, the topic that its messages come from. The source topic must still
     ///   exist, with the given generation. The new topic's generation is at least that of the source topic, so dead
@@ -212,8 +214,8 @@ package struct Sequencer: Sendable {
         append(.schedule(change), slot: .system, durability: .disk, time: time, into: &batch)
     }
 
-    /// Sequences a purge record. It makes every node permanently forget the names of deleted topics, now and for all
-    /// future deletions. Does nothing if purging is already enabled.
+    /// Sequences a purge record, which turns purging on. Every node then permanently forgets the names of deleted
+    /// topics, including topics that are deleted later. Does nothing if purging is already on.
     package mutating func purge(at wall: WallTime, into batch: inout [Sequenced]) {
         guard !registry.isPurged else { return }
         let time = clock.next(at: wall)
@@ -277,8 +279,8 @@ package struct Sequencer: Sendable {
         if record.position == 0 { return admitWithoutPosition(record, at: wall, into: &batch) }
         let held = vector[record.origin, record.slot]
         guard record.position > held else {
-            // This may be a repaired record that was unreadable at startup. Merge it, so that the row's next version
-            // builds on it.
+            // This node has seen the position before, but the record may have been damaged at startup and repaired
+            // since. If the record is a table row, merge it, so that the row's next version is based on it.
             _ = mergeRow(record)
             return .known
         }
@@ -422,8 +424,10 @@ package struct Sequencer: Sendable {
         return .shown
     }
 
-    /// If `transition` creates a topic, adds the last offsets of the messages that the topic already has. A new topic
-    /// can have messages: one peer's messages can arrive before the record with which another peer created the topic.
+    /// If `transition` creates a topic, adds the last offsets of the messages that the topic already has.
+    ///
+    /// A new topic can already have messages. For example, node A creates the topic and node B publishes to it. B's
+    /// messages can reach this node before A's record does.
     private func withHeads(_ transition: TopicTransition) -> TopicTransition {
         guard let after = transition.after, after.generation != transition.before?.generation,
             let heads = heads[TopicGeneration(name: after.name, generation: after.generation)]

@@ -4,7 +4,7 @@ import Model
 package struct SequencerStart: Sendable {
     /// This node in its current epoch. The epoch must already be synced.
     package var origin: Origin
-    /// The last assigned local sequence.
+    /// The last assigned local sequence number.
     package var sequence: UInt64
     package var vector: VersionVector
     package var registry: Registry
@@ -31,12 +31,14 @@ package struct SequencerStart: Sendable {
         }
     }
 
-    /// Estimated arrival times of the recent messages.
+    /// The estimated arrival time of each message in `recent`.
     ///
-    /// If a message's timestamp is before this process started, the estimate is the start time. The real age of such a
-    /// message is unknown until the peers report their clocks.
+    /// The estimate is the message's timestamp, with two corrections:
     ///
-    /// Each estimate is then capped at the estimate for the next message. This corrects wrong timestamps in the future.
+    /// - A time before the start of this process becomes the start time. The message's real age is unknown until the
+    ///   peers report their clocks.
+    /// - A time after the estimate for the next message is lowered to that estimate. This corrects timestamps that are
+    ///   wrongly in the future.
     var arrivals: [HybridTime] {
         let began = HybridTime(milliseconds: UInt64(clamping: origin.epoch.start.milliseconds))
         var arrivals = recent.map { max($0.time, began) }
@@ -76,9 +78,10 @@ package struct SequencerSettings: Sendable {
     package var window: Duration = .seconds(300)
     /// The maximum number of message ids to remember. The oldest are dropped first.
     package var capacity = 1_000_000
-    /// The maximum number of table rows on this node, including deleted ones. Once the limit is reached, each user can
-    /// still add 5% of the limit, and all users together 25%. Beyond that, this node refuses to create rows, except in
-    /// `$consumers`.
+    /// The limit on table rows on this node, including deleted rows. It does not apply to `$consumers`.
+    ///
+    /// A reserve above the limit keeps one user from blocking all others. With the default limit of 1,000,000 rows, the
+    /// reserve is 250,000 rows (25%), and one user can add at most 50,000 of them (5% of the limit).
     package var rows = 1_000_000
 
     package init() {}

@@ -4,7 +4,7 @@ package struct CompactionProgress: Sendable {
     package private(set) var isRunning = false
     /// The file name of the newest checkpoint.
     package private(set) var checkpoint: String?
-    /// The last local sequence that the newest checkpoint covers.
+    /// The last local sequence number that the newest checkpoint covers.
     package private(set) var checkpointed: UInt64 = 0
     /// The content of the segment lengths file.
     var lengths = SegmentLengths()

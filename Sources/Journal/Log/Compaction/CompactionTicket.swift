@@ -4,7 +4,7 @@ import Model
 /// perform the job while the log is in use.
 package struct CompactionTicket: Sendable {
     /// The checkpoint to write, and the log sync that must finish first. Without that sync, a crash could lose records
-    /// that the checkpoint already counts.
+    /// that the checkpoint lists as stored.
     let checkpoint: (sync: SyncTicket, name: String, bytes: [UInt8])?
     /// The new content of the file that stores the segment lengths. The file is written only if this value differs from
     /// `knownLengths`, the file's current content.

@@ -89,13 +89,13 @@ extension Log {
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
-        // Leave the directory marked as dirty. Another sync may start now, finish before this sync, and report
-        // everything as durable. That other sync must therefore include the directory too.
+        // Keep the mark that says that the directory needs a sync. A second sync may start now and finish before this
+        // one. The second sync would then report everything as durable, so it must sync the directory too.
         let sync = syncTicket()
         return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)).encode())
     }
 
-    /// The local sequences of the retained messages in a segment, ascending.
+    /// The local sequence numbers of the retained messages in a segment, ascending.
     private func liveSequences(in number: UInt32) -> [UInt64] {
         let segment = segments[number]
         var live: [UInt64] = []

@@ -13,7 +13,8 @@ package struct CompactionSummary: Sendable, Equatable {
 
 extension Log {
     /// Drops the messages that exceed a topic's retention limits, oldest first. In a disk topic, the oldest message is
-    /// the first by (time, origin). In a memory topic, it is the message that arrived first.
+    /// the one with the earliest timestamp, and the origin breaks ties. In a memory topic, it is the message that
+    /// arrived first.
     mutating func enforceRetention(on key: TopicGeneration, at now: WallTime) {
         guard let definition = registry.topic(key.name), definition.generation == key.generation else { return }
         enforceRetention(of: definition, at: now)

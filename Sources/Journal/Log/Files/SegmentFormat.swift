@@ -24,8 +24,8 @@ package struct LogLocation: Hashable, Comparable, Sendable, CustomStringConverti
 /// The format of a segment file: a header and then batches. Integers are big-endian.
 ///
 /// The segment header has two halves of 16 bytes. The first half holds a magic number, the version and a CRC. The
-/// second half holds the location where the previous segment ends, and a CRC. In a rewritten segment, the marker 2⁶⁴ −
-/// 1 and the segment's own length replace that location.
+/// second half holds the location where the previous segment ends, and a CRC. A rewritten segment stores two other
+/// values in place of that location: the marker 2⁶⁴ − 1 and its own length.
 ///
 /// A batch consists of a 36-byte header and frames. The batch header contains:
 ///

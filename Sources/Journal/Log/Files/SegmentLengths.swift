@@ -6,7 +6,7 @@ import Model
 /// rewritten segment no longer records where the previous segment ends. Recovery skips this check for segments that the
 /// file does not list.
 struct SegmentLengths: Equatable, Sendable {
-    /// The length of each segment in bytes, keyed by the segment's first local sequence.
+    /// The length of each segment in bytes, keyed by the segment's first local sequence number.
     var lengths: [UInt64: Int] = [:]
 
     static let name = "lengths.roost"
@@ -42,8 +42,8 @@ extension Log {
             \.number)
     }
 
-    /// Writes the lengths of the closed segments. For the rewritten segment `draft`, it writes the new length. Call it
-    /// before `draft` replaces the old file.
+    /// Writes the file that stores the lengths of the closed segments. `draft` is a rewritten segment, and the file
+    /// gets its new length. Call this method before `draft` replaces the old segment file.
     mutating func writeLengths(with draft: Segment) throws(StorageError) {
         var known = SegmentLengths()
         for number in closedSegments { known.lengths[segments[number].firstSequence] = segments[number].size }

@@ -24,7 +24,7 @@ struct DuplicateIndex: Sendable {
         fileprivate var stamp: Stamp { Stamp(time: time, origin: origin) }
     }
 
-    /// The new flags of a copy.
+    /// The changed flags of one copy of a message.
     struct FlagUpdate {
         let copy: Copy
         let flags: Entry.Flags
@@ -35,7 +35,7 @@ struct DuplicateIndex: Sendable {
     private var groups: [UInt64: [Copy]] = [:]
     /// Compact storage for the common case: keys that have only ever had one copy. These keys are not in `groups`.
     private var singles = SingleCopies()
-    /// Maps a copy's local sequence to its key, for messages with more than one copy.
+    /// Maps a copy's local sequence number to its key, for messages with more than one copy.
     private var several: [UInt64: UInt64] = [:]
 
     /// The number of keys that use memory. ``prune(where:)`` frees those that are no longer needed.
@@ -63,7 +63,7 @@ struct DuplicateIndex: Sendable {
         return Self.updates(on: copies[cluster])
     }
 
-    /// All copies of the message with this local sequence; empty if there is only one.
+    /// All copies of the message with this local sequence number; empty if there is only one.
     func copies(of sequence: UInt64, window: Duration) -> ArraySlice<Copy> {
         guard let key = several[sequence], let copies = groups[key],
             let index = copies.firstIndex(where: { $0.sequence == sequence })
@@ -126,7 +126,7 @@ struct DuplicateIndex: Sendable {
         }
     }
 
-    /// The range of copies that belong to the same message as the copy at `index`.
+    /// Returns the index range of all copies of one message. `index` points to any one of these copies.
     private static func cluster(around index: Int, in copies: [Copy], _ window: Duration) -> Range<Int> {
         var (low, high) = (index, index + 1)
         while low > 0, copies[low - 1].time.isWithin(window, of: copies[low].time) { low -= 1 }

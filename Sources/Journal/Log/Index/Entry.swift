@@ -28,7 +28,7 @@ struct Entry: Sendable {
         static let expired = Flags(rawValue: 8)
         /// The message's bytes are damaged.
         static let damaged = Flags(rawValue: 16)
-        /// A newer version of the row exists, so this version is hidden from all readers.
+        /// This message is an old version of a table row. It is hidden from all readers.
         static let superseded: Flags = [.hiddenFromHistory, .hiddenFromSubscribers, Flags(rawValue: 32)]
     }
 
@@ -53,8 +53,8 @@ extension Entry: Packable {
         static let segment = 5
     }
 
-    /// The valid values of the columns that have limits: the sequence number, the offset, and the columns that must fit
-    /// into 32 or 8 bits.
+    /// The allowed range for each column that has one. These columns are the sequence number, the offset, and the
+    /// fields that have only 32 or 8 bits.
     static let validColumns: [ValidColumn] =
         [(0, 1..<ByteReader.ordinalLimit), (3, 1..<ByteReader.ordinalLimit), (9, 0..<256)]
         + (5...8).map { (column: Int) -> ValidColumn in (column, 0..<0x1_0000_0000) }

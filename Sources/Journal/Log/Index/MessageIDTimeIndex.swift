@@ -1,7 +1,7 @@
 import Model
 
-/// Maps times to local sequences, for messages with an id. After a restart, the log uses this index to skip to the
-/// messages that are still within the duplicate window.
+/// Maps times to local sequence numbers, for messages with an id. After a restart, the log uses this index to skip to
+/// the messages that are still within the duplicate window.
 struct MessageIDTimeIndex: Sendable {
     /// The length of the time interval that one entry of `marks` covers, in milliseconds.
     private static let interval: Int64 = 10_000
@@ -9,11 +9,11 @@ struct MessageIDTimeIndex: Sendable {
     /// memory if messages have wrong times.
     private static let limit = 1_024
 
-    /// The first local sequence in each interval.
+    /// The first local sequence number in each interval.
     private var marks: [Int64: UInt64] = [:]
     private var last: Int64?
 
-    /// Adds a message with an id. Sequences must ascend.
+    /// Adds a message that has an id. `sequence` must increase from call to call.
     mutating func add(_ time: HybridTime, sequence: UInt64) {
         let interval = time.wall.milliseconds / Self.interval
         guard interval != last else { return }
@@ -23,8 +23,8 @@ struct MessageIDTimeIndex: Sendable {
         if marks.count > Self.limit, let oldest = marks.keys.min() { marks[oldest] = nil }
     }
 
-    /// Returns the local sequence at which to start reading to find all messages since `time`; nil if there are no such
-    /// messages. If `time` is nil, messages of any age count.
+    /// Returns the local sequence number from which the log must be read to find all messages since `time`. Returns nil
+    /// if there are no such messages. If `time` is nil, messages of any age count.
     func start(since time: WallTime?) -> UInt64? {
         let oldest = time.map { $0.milliseconds / Self.interval } ?? .min
         return marks.filter { $0.key >= oldest }.values.min()

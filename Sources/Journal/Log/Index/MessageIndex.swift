@@ -1,6 +1,6 @@
 import Model
 
-/// The retained messages of one generation of a topic, by partition.
+/// The retained messages of one topic, by partition. A topic that is deleted and created again gets a new index.
 struct MessageIndex: Sendable {
     private(set) var partitions = SmallArray<PartitionIndex>()
     /// The number of retained messages.
@@ -9,7 +9,7 @@ struct MessageIndex: Sendable {
     private(set) var bytes: UInt64 = 0
     private var extras: Boxed<Extras>
 
-    /// The fields that keep their initial values in many topics. To save memory, those topics share the instance of
+    /// Fields that many topics never change. To save memory, such topics all share one instance, which belongs to
     /// ``Log/emptyIndex``.
     private struct Extras {
         let deduplication: Deduplication
@@ -87,14 +87,16 @@ struct MessageIndex: Sendable {
         return cost
     }
 
-    /// Drops the oldest message in the ring and everything that arrived before it. Returns the freed bytes.
+    /// Drops the oldest message in the ring buffer. Also drops the topic's messages on disk that arrived before that
+    /// message. Returns the number of bytes freed in the ring buffer.
     mutating func dropFromRing(into dropped: inout [Entry]) -> Int {
         guard let oldest = ring?.oldest else { return 0 }
         while let number = firstArrived(), partitions[number][0].sequence <= oldest {
             let cost = dropFirstArrived(into: &dropped)
             if cost > 0 { return cost }
         }
-        // The topic is a disk topic now, and retention has already dropped the message from the index.
+        // The message is in the ring buffer but not in the index. This happens if a memory topic has become a disk
+        // topic, and retention has then dropped the message.
         return extras.value.ring!.removeFirst().cost
     }
 
@@ -209,8 +211,8 @@ struct MessageIndex: Sendable {
         return entry
     }
 
-    /// Sets the `damaged` flag of the messages in a segment's damaged byte ranges, and clears it for the other messages
-    /// of the segment. Returns the entries whose flag was set and the entries whose flag was cleared.
+    /// Updates the `damaged` flag of every message in a segment. The flag is set if the message is in a damaged byte
+    /// range, and cleared otherwise. Returns the newly marked entries and the newly cleared entries.
     mutating func markDamaged(
         inSegment segment: UInt32, _ ranges: [Range<Int>]
     ) -> (damaged: [Entry], whole: [Entry]) {
@@ -269,7 +271,7 @@ struct MessageIndex: Sendable {
         return partitions[number][index]
     }
 
-    /// The entry with this local sequence.
+    /// The entry with this local sequence number.
     func entry(of partition: Partition, sequence: UInt64) -> Entry? {
         guard let number = self.number(known: partition), let index = partitions[number].index(of: sequence) else {
             return nil
@@ -284,7 +286,7 @@ struct MessageIndex: Sendable {
         }
     }
 
-    /// The partition whose first message has the lowest local sequence.
+    /// The partition whose first message has the lowest local sequence number.
     private func firstArrived() -> Int? {
         if partitions.count == 1 { return count > 0 ? 0 : nil }
         var first: Int?
@@ -373,8 +375,10 @@ struct MessageIndex: Sendable {
         return (location.partition, partitions[location.partition][index])
     }
 
-    /// Returns the missing offsets in a range as gaps, each with a reason. For a table, only offsets lost to damage are
-    /// returned. Any other missing version of a row was replaced by a newer version, so it is not a gap.
+    /// Returns the missing offsets in a range as gaps, each with a reason.
+    ///
+    /// In a table, only the offsets that were lost to damage are gaps. The other missing offsets belong to old versions
+    /// of rows, which readers do not need.
     func gaps(of number: Int, from: UInt64, to: UInt64, otherwise reason: Gap.Reason) -> [Gap] {
         let gaps = partitions[number].gaps(from: from, to: to, otherwise: reason)
         return rows.isEmpty ? gaps : gaps.filter { $0.reason == .lost }
@@ -386,7 +390,7 @@ struct MessageIndex: Sendable {
 
     private var hasMostlyDroppedIDs: Bool { duplicates.allocatedCount > 2 * count + 1_024 }
 
-    /// Forgets the ids of dropped messages once they outnumber the ids of retained messages.
+    /// Forgets the ids of dropped messages. Does nothing until most of the stored ids belong to dropped messages.
     mutating func pruneDuplicates() {
         guard hasMostlyDroppedIDs else { return }
         extras.value.duplicates.prune { [partitions] copy in partitions[copy.partition].index(of: copy.sequence) != nil

@@ -10,8 +10,8 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// The maximum number of elements in a block.
     private static var blockSize: Int { 128 }
 
-    /// The compressed blocks, each with the range of element numbers that it holds. An element's number is fixed:
-    /// unlike the element's index, it does not change when the list's first element is removed.
+    /// The compressed blocks, each with the range of element numbers that it holds. Numbers differ from indices: when
+    /// the first element of the list is removed, all indices shift, but the numbers stay the same.
     private var blocks = Deque<(numbers: Range<Int>, rows: PackedBlock)>()
     /// The numbers of the elements that are in blocks. The first block may also contain removed elements.
     private var packed = 0..<0
@@ -50,8 +50,8 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
 
     package mutating func append(_ element: Element) {
         tail.append(element)
-        // The longer the list, the more elements collect in the tail before they are compressed. A short list
-        // compresses early, which saves memory. A long list waits for a whole block, which saves time.
+        // New elements wait uncompressed in the tail. A short list compresses them early, to save memory. A long list
+        // waits until they fill a whole block, to save time.
         if tail.count >= Swift.min(Swift.max(packed.count / 8, 16), Self.blockSize) { packTail(keepingRest: true) }
     }
 

@@ -11,7 +11,7 @@ struct PartitionIndex: Sendable {
     /// The messages up to this offset are not available. Either retention dropped them, or they are older than the
     /// first message that this node received.
     private(set) var droppedThrough: UInt64
-    /// The local sequence of the last message that retention dropped.
+    /// The local sequence number of the last message that retention dropped.
     private(set) var droppedSequence: UInt64 = 0
     /// Offsets that were lost because of damage, ascending.
     private(set) var lost: [ClosedRange<UInt64>] = []
@@ -41,8 +41,8 @@ struct PartitionIndex: Sendable {
         if let holeAfter, lastSequence <= holeAfter, entry.offset > last + 1 {
             lost.append(last + 1...entry.offset - 1)
         }
-        // Keep the times ascending, because searches depend on it. This entry can be older than the previous entry if
-        // it is a duplicate of another node's message and has taken its time from that message.
+        // Keep the times ascending, because searches depend on that order. A new entry can have an earlier time than
+        // the previous entry, because a duplicate can inherit the time of the original message from another node.
         var ordered = entry
         ordered.time = max(entry.time, previous?.time ?? .zero)
         storage.append(ordered)
@@ -149,7 +149,7 @@ struct PartitionIndex: Sendable {
         return low
     }
 
-    /// The index of the entry with this local sequence.
+    /// The index of the entry with this local sequence number.
     func index(of sequence: UInt64) -> Int? {
         guard let first = storage.first, first.sequence <= sequence else { return nil }
         let index = firstIndex { $0.sequence >= sequence }

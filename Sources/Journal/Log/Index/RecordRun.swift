@@ -1,12 +1,12 @@
 import DequeModule
 import Model
 
-/// Records ordered by local sequence. The oldest can be removed from the front.
+/// Records ordered by local sequence number. The oldest can be removed from the front.
 struct RecordRun: Sendable {
     /// The approximate memory of one record in bytes, without its payload.
     static let overhead = 256
 
-    // Only the sequence and the record are stored, because a whole `Sequenced` value needs much more memory.
+    // Only the sequence number and the record are stored, because a whole `Sequenced` value needs much more memory.
     private var storage = Deque<(sequence: UInt64, record: Record)>()
     private(set) var bytes = 0
 
@@ -24,7 +24,7 @@ struct RecordRun: Sendable {
         bytes += Self.cost(of: record.record)
     }
 
-    /// Removes the oldest record. Returns its sequence and the bytes that it used.
+    /// Removes the oldest record. Returns its sequence number and the bytes that it used.
     mutating func removeFirst() -> (sequence: UInt64, cost: Int) {
         let (sequence, record) = storage.removeFirst()
         let cost = Self.cost(of: record)
@@ -32,7 +32,7 @@ struct RecordRun: Sendable {
         return (sequence, cost)
     }
 
-    /// The index of the first record with this sequence or a later one.
+    /// The index of the first record whose local sequence number is at least `sequence`.
     func firstIndex(from sequence: UInt64) -> Int {
         var low = 0
         var high = count

@@ -27,13 +27,13 @@ package struct RingUsage: Sendable {
     /// Must be called when a ring buffer has dropped messages of this size.
     package mutating func subtract(_ size: Int) { bytes -= size }
 
-    /// Removes and returns the oldest arrival if the ring buffers use more than `limit` bytes.
+    /// If the ring buffers use more than `limit` bytes, removes and returns the entry of the oldest message.
     package mutating func popOldest(over limit: Int) -> Arrival? { bytes > limit ? arrivals.popFirst() : nil }
 
-    /// Whether most arrivals refer to dropped messages. If so, ``removeDropped(isKept:)`` must be called, so that the
-    /// list stays bounded.
+    /// Whether most entries in `arrivals` refer to dropped messages. If so, ``removeDropped(isKept:)`` must be called,
+    /// so that the list stays bounded.
     package var isMostlyDropped: Bool { arrivals.count > 1_024 && arrivals.count * RecordRun.overhead > 2 * bytes }
 
-    /// Removes the arrivals of dropped messages.
+    /// Removes the entries of messages that the ring buffers have dropped.
     package mutating func removeDropped(isKept: (Arrival) -> Bool) { arrivals.removeAll { !isKept($0) } }
 }

@@ -51,7 +51,8 @@ struct RowIndex: Sendable {
         return ready.map { Location(partition: $0.value.partition, sequence: $0.key) }
     }
 
-    /// Whether the row version at `sequence` was replaced at or before the local sequence `through`.
+    /// Whether a newer version has replaced the row version at `sequence`. Only versions up to the local sequence
+    /// number `through` are considered.
     func isSuperseded(_ sequence: UInt64, by through: UInt64) -> Bool {
         superseded[sequence].map { $0.by <= through } ?? false
     }

@@ -7,8 +7,9 @@ extension Log {
         read.numberedHeads.map { MessageNumbers(topic: topic, heads: $0, epochs: epochs) }
     }
 
-    /// Finds the start of a read that uses message numbers (see ``Bookmark``). Returns an empty page whose cursor is at
-    /// that start, and how many messages to read.
+    /// Finds where a read starts, for a read that uses message numbers (see ``Bookmark``).
+    ///
+    /// - Returns: an empty page whose cursor points to the start, and the number of messages to read.
     func start(
         of numbered: NumberedRead, _ read: TopicRead, in topic: MessageIndex, at now: WallTime
     ) -> (page: TopicPage, count: Int) {
@@ -33,12 +34,15 @@ extension Log {
         return (page, count)
     }
 
-    /// Whether message numbers that this node assigned before a restart, in `epoch`, can still be converted to cursors.
+    /// Whether message numbers from before a restart are still valid. `epoch` identifies the process that assigned
+    /// them.
     ///
-    /// A crash can lose the end of the log, and the node then assigns the lost numbers again. To convert an old number,
-    /// the node must therefore know where the log ended at the restart. It knows this only for the latest restart.
+    /// Two conditions must hold:
     ///
-    /// The numbers also change at a restart if the log has removed one of the topic's old partitions from its indexes.
+    /// - The numbers come from the process just before the current one. A crash can lose the end of the log, and the
+    ///   lost numbers are then assigned again. The node knows where the log ended only for its latest restart.
+    /// - The log cannot have removed any of the topic's old partitions from its indexes. Such a removal changes the
+    ///   numbers at the next restart.
     private func keepsNumbers(of epoch: Epoch, before current: Origin, in name: TopicName, at now: WallTime) -> Bool {
         let earlier = epochs.lastTimes.keys.filter { $0.node == current.node && $0.epoch < current.epoch }
         guard earlier.max()?.epoch == epoch, let topic = registry.topic(name) else { return false }

@@ -109,8 +109,8 @@ extension Log {
             guard partition.generation == generation, topic.number(known: partition) == nil,
                 let epoch = epochs.forgotten[partition.origin.node]
             else { return false }
-            // This reader has read its epoch to the end. It can have missed messages only if the log has also forgotten
-            // a later epoch.
+            // The reader has all messages of the epoch in this cursor entry. So the reader may have missed messages
+            // only if the log has also removed a later epoch of the same node from its indexes.
             if offset == Cursor.completeOffset { return partition.origin.epoch < epoch }
             return partition.origin.epoch <= epoch && vector.positions(of: partition.origin).isEmpty
         }.map(\.partition)
@@ -126,8 +126,8 @@ struct PageLimits {
     /// Whether the page may have fewer messages than requested, to avoid a large number of disk reads.
     let mayEndEarly: Bool
 
-    /// - Parameter count: the exact number of messages for the page, provided that they exist and fit. Pass nil to use
-    ///   the limit of `read`.
+    /// - Parameter count: how many messages the page must have. It has fewer only if no more messages exist or fit.
+    ///   Pass nil to use the limit of `read`.
     init(_ read: TopicRead, exactly count: Int? = nil) {
         messages = max(1, count ?? read.messageLimit)
         mayEndEarly = count == nil

@@ -43,7 +43,7 @@ struct MessageNumbers {
         return number(at: receipt.sequence).subtractingWithSaturation(later)
     }
 
-    /// Returns a cursor from which a reader gets all retained messages that arrived after the local sequence
+    /// Returns a cursor from which a reader gets all retained messages that arrived after the local sequence number
     /// `sequence`.
     func cursor(at sequence: UInt64) -> Cursor {
         var cursor = Cursor()
@@ -54,8 +54,8 @@ struct MessageNumbers {
         return cursor
     }
 
-    /// Returns the cursor of a reader that has received the messages up to the message number `number`. The cursor
-    /// never includes a message whose local sequence number is above `limit`.
+    /// Returns the cursor of a reader that has received all messages up to message number `number`. Messages with a
+    /// local sequence number above `limit` always count as not received.
     func cursor(through number: UInt64, notAfter limit: UInt64) -> Cursor {
         func isSeen(_ sequence: UInt64) -> Bool {
             cursor(at: sequence).messageCount.addingWithSaturation(forgotten.messageCount) <= number
@@ -77,7 +77,8 @@ struct MessageNumbers {
         return seen
     }
 
-    /// Removes a partition from a cursor if the log no longer has the partition and the reader has read all of it.
+    /// Removes the entries that a cursor no longer needs. An entry is not needed if the reader has read the whole
+    /// partition and the log no longer has that partition.
     func withoutForgotten(_ cursor: Cursor) -> Cursor {
         Cursor(cursor.offsets.filter { forgotten[$0.key] != $0.value })
     }

@@ -3,10 +3,10 @@ import Model
 /// Keeps the newest disk records in memory, so that reads near the end of the log need no disk access.
 package struct RecordCache: Sendable {
     private var records = RecordRun()
-    /// The cache contains every disk record after this local sequence.
+    /// The cache contains every disk record after this local sequence number.
     package private(set) var floor: UInt64
 
-    /// Creates an empty cache for the records after this local sequence.
+    /// Creates an empty cache for the records after this local sequence number.
     package init(after sequence: UInt64 = 0) {
         floor = sequence
     }
@@ -22,10 +22,10 @@ package struct RecordCache: Sendable {
         while records.bytes > limit, records.count > 1 { floor = records.removeFirst().sequence }
     }
 
-    /// The index of the first record with this sequence or a later one.
+    /// The index of the first record whose local sequence number is at least `sequence`.
     package func firstIndex(from sequence: UInt64) -> Int { records.firstIndex(from: sequence) }
 
-    /// The record with this local sequence; nil if it is only on disk.
+    /// The record with this local sequence number; nil if it is only on disk.
     package func record(at sequence: UInt64) -> Sequenced? {
         sequence > floor ? records.record(at: sequence) : nil
     }

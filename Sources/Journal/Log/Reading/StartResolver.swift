@@ -31,9 +31,9 @@ struct StartResolver {
 
     /// The last offset that this node knows in a partition.
     ///
-    /// For a table, the reader's cursor is lowered to this offset. The reader may come from a node that has newer
-    /// versions of some rows, and this node may overwrite them with older versions. With the lowered cursor, the reader
-    /// gets the newer versions again once they reach this node.
+    /// In a table, a reader's cursor must not be ahead of this offset. Suppose that a reader has version 5 of a row
+    /// from another node, and this node sends it version 4. The reader now needs version 5 again. Moving the cursor
+    /// back to this offset ensures that the reader gets version 5 when it reaches this node.
     private func head(of partition: Partition) -> UInt64 {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
     }
@@ -68,8 +68,9 @@ struct StartResolver {
     private func advanced(_ cursor: Cursor) -> TopicPage {
         var page = TopicPage()
         if isTable {
-            // One cursor entry can mark several epochs as completely read. Replace such an entry with one entry per
-            // epoch. Otherwise, the reader would skip rows of those epochs that have not reached this node yet.
+            // A single cursor entry can mean "this epoch and all earlier epochs are completely read". With such an
+            // entry, the reader would skip rows that reach this node later. So replace it with the last known offset of
+            // each epoch.
             for (partition, offset) in cursor.offsets where partition.generation == generation {
                 page.cursor.advance(partition, to: min(offset, head(of: partition)))
             }

@@ -1,6 +1,6 @@
 import Model
 
-/// Reads the messages that a subscriber has not seen, ordered by local sequence.
+/// Reads the messages that a subscriber has not seen, ordered by local sequence number.
 struct SubscriberReader {
     private let topic: MessageIndex
     private let now: WallTime
@@ -16,7 +16,7 @@ struct SubscriberReader {
     private struct Walk {
         let partition: Int
         var next: Int
-        /// The last offset that the reader knows of: it has either received the message or been told of a gap.
+        /// The reader is up to date through this offset: each message was either delivered or reported as a gap.
         var seen: UInt64
     }
 
@@ -40,7 +40,7 @@ struct SubscriberReader {
     }
 
     /// Finds the first message to read in a partition. Messages up to the local sequence number `after` count as
-    /// delivered, even if the cursor is before them.
+    /// delivered, even if the cursor has not reached them.
     private static func walk(over partition: PartitionIndex, number: Int, seen: UInt64, after: UInt64) -> Walk {
         let next = partition.firstIndex { $0.offset > seen && $0.sequence > after }
         var seen = seen
@@ -94,7 +94,7 @@ struct SubscriberReader {
         return page
     }
 
-    /// The partition whose next message has the lowest local sequence.
+    /// The partition whose next message has the lowest local sequence number.
     private func nextWalk() -> Int? {
         var best: Int?
         var least = UInt64.max

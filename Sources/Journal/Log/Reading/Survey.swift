@@ -7,7 +7,8 @@ package struct SurveyRead: Sendable {
     package let generation: UInt32
     /// The survey returns only messages after this cursor.
     package let cursor: Cursor
-    /// The survey returns only messages up to this local sequence. The reply waits until all of them are appended.
+    /// The survey returns only messages up to this local sequence number. The reply waits until all of them are
+    /// appended.
     package let through: UInt64
     /// The survey returns only messages with a time between `from` and `until`.
     package let from: WallTime?
@@ -36,7 +37,8 @@ package struct SurveyPage: Sendable {
     /// The partitions and files of this page. Each location refers to them by index.
     package var partitions: [Partition] = []
     package var files: [String] = []
-    /// The messages that are only in memory, by local sequence. A topic can have messages both in memory and on disk.
+    /// The messages that are only in memory, by local sequence number. A topic can have messages both in memory and on
+    /// disk.
     package var records: [UInt64: Record] = [:]
     /// The cursor after the last returned message.
     package var cursor: Cursor

@@ -80,8 +80,8 @@ extension Log {
         recordDamage(parts, journals.missingRuns, of: number, into: &found)
     }
 
-    /// Call it for the first readable record after damage. Sets `before` to that record's `sequence` in all damaged
-    /// parts that have no upper bound yet.
+    /// Sets `before` to `sequence` in each damaged part that has no upper bound yet. `sequence` is the local sequence
+    /// number of the first readable record after the damage.
     private static func setUpperBound(of parts: inout [Repairs.Part], before sequence: UInt64) {
         for index in parts.indices.reversed() {
             guard parts[index].before == .max else { return }

@@ -17,7 +17,7 @@ extension Log {
         }
     }
 
-    /// Passes records that did not fit into a segment to a later damaged segment.
+    /// Takes recovered records that could not be placed in segment `number`, and offers them to later damaged segments.
     private mutating func moveToLaterSegments(_ records: [Record], after number: UInt32) {
         for record in records {
             if let later = segment(wanting: record, after: number, isOpen: false) { addFound(record, for: later) }
@@ -26,8 +26,8 @@ extension Log {
 
     private mutating func addFound(_ record: Record, for number: UInt32) {
         let cost = RecordRun.cost(of: record)
-        // Limit how much data a peer can make this node buffer: the damaged parts cannot have held much more than their
-        // own size.
+        // Limit how much data a peer can make this node buffer. The limit depends on the size of the damaged parts,
+        // because the lost records were stored in those parts.
         let room = repairs.damaged[number]!.parts.reduce(Segment.markInterval) { $0 + 8 * $1.range.count }
         guard repairs.damaged[number]!.foundBytes + cost <= room else { return }
         repairs.damaged[number]!.found.append(record)
@@ -153,10 +153,9 @@ extension Log {
     }
 
     /// Assigns local sequence numbers to recovered records. A record gets its original number if the index still has
-    /// it. Otherwise the record gets an unused number from a damaged part in which it may have been.
+    /// that number. Otherwise it gets an unused number from a damaged part that may have contained the record.
     ///
-    /// Records that get no number are returned in `left`. They may belong to a later damaged segment that lacks the
-    /// same journal positions.
+    /// Records that get no number are returned in `left`. They may belong to a later damaged segment.
     private func arrange(
         _ damage: Repairs.Damage, in segment: Segment
     ) -> (placed: [(sequence: UInt64, record: Record)], left: [Record]) {
@@ -185,8 +184,9 @@ extension Log {
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
         for (index, part) in damage.parts.enumerated() {
             var next = part.after + 1
-            // A part has a limited number of unused sequence numbers. Some records could also go into a later part, so
-            // give priority to the records whose last possible part comes first.
+            // A part may not have enough unused sequence numbers for all records. Some records could also go into a
+            // later part. So first place the records that cannot wait: sort by the last part that each record can go
+            // into.
             let here = waiting.indices.filter { waiting[$0].parts.contains(index) }.sorted { left, right in
                 (waiting[left].last, left) < (waiting[right].last, right)
             }

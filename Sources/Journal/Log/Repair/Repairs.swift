@@ -56,10 +56,11 @@ struct Repairs: Sendable {
                 || damaged.values.contains { !$0.found.isEmpty || $0.missingRuns.contains { $0.state == .wanted } })
     }
 
-    /// Checks whether a pending repair may still restore a record at the journal positions `from...to`.
+    /// Checks whether a pending repair may still restore a record at the journal positions `from...to`. While that is
+    /// possible, the log must not tell peers that these records are permanently missing.
     ///
-    /// - Returns: the lowest local sequence number that such a record could get. The result is nil if no repair is
-    ///   pending for these positions. Only then may they be reported to peers as absent.
+    /// - Returns: the lowest local sequence number that a restored record could get; nil if no repair is pending for
+    ///   these positions.
     func firstRecoverable(_ origin: Origin, _ slot: Slot, from: UInt64, to: UInt64) -> UInt64? {
         guard isEnabled, !damaged.isEmpty else { return nil }
         return damaged.values.compactMap { damage in
