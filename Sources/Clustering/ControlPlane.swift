@@ -14,15 +14,15 @@ package struct ControlPlane {
     private var membershipDeadline: MonotonicTime?
     /// The local sequence number of the newest record that removes a member; nil once that record is synced.
     private var unsyncedDeparture: UInt64?
-    /// When to apply the member removals that have been synced; nil if none are pending. The initial value is zero, so
-    /// that the first tick applies the removals that are stored from before the start.
+    /// When to apply the member removals that have been synced; nil if none are pending. The initial value is zero (due
+    /// at once), because the log may already contain removals when this process starts.
     private var departuresAt: MonotonicTime? = .zero
     /// The version of the peer list that the event loops have; nil if the list must be resent.
     private var toldPeers: UInt64?
     /// Whether this node is leaving at an operator's request. If so, the node keeps running for a while after it learns
     /// that it was removed.
     private var isLeaving = false
-    /// Whether another member has confirmed the removal of this node while it was leaving.
+    /// Whether this node is leaving and another member has confirmed its removal.
     package private(set) var isReleased = false
 
     /// How long the connection to a removed member stays open after the removal is synced. This gives the
@@ -212,7 +212,7 @@ package struct ControlPlane {
             }
         }
         membershipEffects.removeAll(keepingCapacity: true)
-        // Event loops must know which peers are unreachable before undelivered messages return to them.
+        // Tell the event loops which peers are unreachable before returning their undelivered messages.
         reportLivingPeers(into: &effects)
         for effect in turn.effects {
             guard case .presence(let shifts) = effect else {

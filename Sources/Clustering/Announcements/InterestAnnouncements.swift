@@ -4,8 +4,8 @@ import Model
 /// interest each peer has confirmed.
 package struct InterestAnnouncements {
     private var local = LocalInterest()
-    /// The changes of the subscribed filters that still wait for a confirmation from some reachable member. They are
-    /// ordered by version.
+    /// The changes to the subscribed filters that at least one reachable member has not confirmed yet, ordered by
+    /// version.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
     /// For each peer, the newest version of this node's interest (its subscribed filters) that the peer has confirmed.
     /// The entry is kept when the peer restarts.

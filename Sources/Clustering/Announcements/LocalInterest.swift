@@ -37,8 +37,8 @@ struct LocalInterest {
         return (gained, lost)
     }
 
-    /// The version since which the set has matched the topic; nil if no filter matches. If several filters match, the
-    /// oldest filter counts.
+    /// Returns the version in which a filter that matches the topic was added; nil if no filter matches. If several
+    /// filters match, returns the oldest of their versions.
     func version(since topic: TopicName) -> UInt64? {
         since.matches(topic).map(\.value).min()
     }

@@ -10,8 +10,8 @@ struct OriginGaps {
     /// When the first partition was requested; nil if it has not been requested yet.
     var requestedAt: MonotonicTime?
 
-    /// The messages that are missing from a partition. Their offsets are between this node's last offset and the high
-    /// watermark. The records in `early` are in that range too, but have already arrived.
+    /// The messages that are missing from a partition: those after this node's last offset, up to the high watermark.
+    /// Messages in this range that have arrived out of order wait in `early`.
     struct Gap {
         /// The last offset that is known to exist.
         var highWatermark: UInt64

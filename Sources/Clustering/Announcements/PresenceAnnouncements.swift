@@ -162,9 +162,8 @@ package struct PresenceShift: Sendable {
 extension PresenceChange {
     /// Adapts the change for a peer that uses this version of the wire format.
     ///
-    /// If that version does not support the change, the result is a placeholder: a removal that has no effect. Simply
-    /// omitting the change would not work. Both nodes count the changes to get the presence version, and their counts
-    /// would differ.
+    /// If the peer does not support the change, it gets a placeholder instead: a removal that has no effect. The
+    /// placeholder is needed because both nodes count the changes, and the two counts must stay equal.
     fileprivate func readable(in version: UInt8) -> PresenceChange {
         guard key.scope.kind.needs > version else { return self }
         return .remove(PresenceKey(.typing, in: key.scope.topic, connection: ""))

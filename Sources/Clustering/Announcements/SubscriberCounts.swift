@@ -17,8 +17,9 @@ package struct SubscriberCounts {
 
     /// Stores a peer's subscriber counts, replacing the previous ones.
     ///
-    /// A long list arrives in parts. A count of 0 marks a part as a continuation. The counts in a continuation are
-    /// merged into the stored list and do not replace it. At most ``LaneItem/maximumSubscribedTopics`` counts are kept.
+    /// A long list arrives in parts. Every part after the first contains one count of 0 as a marker. A part with this
+    /// marker is added to the stored list and does not replace it. At most ``LaneItem/maximumSubscribedTopics`` counts
+    /// are kept.
     package mutating func merge(_ counts: [TopicName: UInt64], from peer: NodeID) {
         let counted = counts.filter { $0.value > 0 }
         let isContinued = counted.count < counts.count

@@ -56,12 +56,12 @@ package struct GossipPacket: Equatable, Sendable {
 /// A member record as it is sent to others.
 package struct MemberUpdate: Equatable, Sendable {
     package var member: Member
-    /// The members that suspect that this member has failed. Used only in the state `suspect`. The list has at most
-    /// ``maximumAccusers`` entries.
+    /// The accusers: other members that believe that this member has failed. Used only in the state `suspect`. The list
+    /// has at most ``maximumAccusers`` entries.
     package var accusers: [NodeID] = []
 
-    /// The maximum number of accusers (members that suspect another member) in an update. More accusers would not
-    /// shorten the timeout of the suspicion.
+    /// The maximum number of accusers (members that suspect another member) in an update. Each accuser shortens the
+    /// timeout of the suspicion, but more than this number would have no further effect.
     package static let maximumAccusers = 4
 }
 

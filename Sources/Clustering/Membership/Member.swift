@@ -37,7 +37,7 @@ package struct Member: Hashable, Sendable {
     /// The maximum size of an encoded record, in bytes. This ensures that every packet has room for a record.
     package static let maximumBytes = 512
 
-    /// Decides which of two records of the same node is newer.
+    /// The sort key that decides which of two records about the same node is newer.
     var precedence: Precedence { Precedence(run: run, incarnation: incarnation, state: state) }
 
     /// Returns a copy with another state, and another incarnation if one is given.

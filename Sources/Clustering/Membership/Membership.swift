@@ -225,9 +225,11 @@ package struct Membership: Sendable {
         if view.others[node]?.run != decoded.sender.run { sendList(wantsReply: true, to: sender, into: &effects) }
     }
 
-    /// Returns whether to process a packet further. If another process holds the sender's node id, this node either
-    /// refuses the sender or checks whether that other process is still alive. Also handles notices that this process
-    /// was refused or removed.
+    /// Returns whether the packet should be processed further. This method handles two special cases itself:
+    ///
+    /// - Two processes use the same node id. This node either refuses the sender, or first checks whether the other
+    ///   process is still alive.
+    /// - The packet says that this process was refused or removed from the cluster.
     private mutating func accepts(
         _ packet: GossipPacket, from sender: ProcessAddress, at now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -333,7 +335,8 @@ package struct Membership: Sendable {
             accusers = [sender]
         }
         merge(claim, accusers: accusers, at: now, into: &effects)
-        // Send a hello to a process that another member has reported, so that a session exists before the first ping.
+        // If this node has learned of the process only through another member, send the process a hello. A session then
+        // exists before the first ping.
         let isNews = known?.run != claim.run || known?.state.isLiving != true
         if isNews, claim.state.isLiving, sender != claim.id, view.others[claim.id] == claim {
             effects.append(.greet(claim.gossip))
@@ -382,8 +385,8 @@ package struct Membership: Sendable {
         advanceChallenges(to: now, into: &effects)
     }
 
-    /// Sends the next ping to each process whose node id is claimed by a newcomer. If the process has missed all its
-    /// pings, the newcomer gets the id.
+    /// Continues the checks that `challenge` started. Pings each process that owns a disputed node id. If that process
+    /// has missed all its pings, the id goes to the new process that claims it.
     private mutating func advanceChallenges(to now: MonotonicTime, into effects: inout [MembershipEffect]) {
         for step in challenges.advance(to: now, members: view.others) {
             switch step {

@@ -13,8 +13,8 @@ package enum MembershipEffect: Equatable, Sendable {
     case changed(Member, from: MemberState?)
     /// This node was told to join these addresses, but none of them has ever answered.
     case isolated([HostPort])
-    /// Another process owns this node's id, so this process must exit. It no longer takes part in the cluster. When
-    /// this node starts again, its start time must be later than that of the other process.
+    /// Another process owns this node's id, so this process must exit. It no longer takes part in the cluster. The next
+    /// process of this node must use a later start time than the process that now owns the id.
     case conflict(NodeID, with: Run)
     /// An operator removed this node from the cluster. The node no longer takes part in the cluster. It must stop, and
     /// then start again as a new node.

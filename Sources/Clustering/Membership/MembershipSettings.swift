@@ -14,7 +14,8 @@ package struct MembershipSettings: Sendable {
     package var relays = 3
     /// The minimum duration of a suspicion is this value × max(1, log10 N) × `probeInterval`.
     package var suspicionMultiplier = 4
-    /// If no other member confirms a suspicion, it lasts for its minimum duration multiplied by this factor.
+    /// The maximum duration of a suspicion, as a multiple of its minimum duration. A suspicion lasts this long if no
+    /// other member confirms it.
     package var suspicionMaximumFactor = 2
     /// How many independent confirmations reduce a suspicion to its minimum duration (Lifeguard §4.2: K).
     package var suspicionConfirmations = 2
@@ -39,10 +40,9 @@ package struct MembershipSettings: Sendable {
     package var greetIntervalMaximum: Duration = .seconds(5)
     /// The maximum backoff between hellos to a seed while this node knows no other living member.
     package var lonelyGreetIntervalMaximum: Duration = .seconds(1)
-    /// How often a process is pinged after a second process has claimed the same node id.
+    /// When two processes claim the same node id, how often the older process is pinged to see whether it is alive.
     package var challengeInterval: Duration = .milliseconds(100)
-    /// How many pings a process must miss before it loses its node id. This applies when a newer process claims the
-    /// same id.
+    /// When two processes claim the same node id, how many pings the older process must miss before it loses the id.
     package var challengePings = 6
     /// How long to wait for an answer from any seed before operators are warned. The warning repeats every
     /// ``isolationReportInterval``.

@@ -32,8 +32,8 @@ package protocol ReplicaLedger: AnyObject {
     /// The current registry: the replicated metadata of the cluster.
     var registry: Registry { get }
 
-    /// The last accepted offset of a partition in a memory topic. Returns nil if this node does not know the
-    /// partition's generation of the topic. A topic gets a new generation each time it is created.
+    /// The last accepted offset of a partition in a memory topic. Returns nil if this node does not know the topic, or
+    /// knows only a different generation of it. A topic gets a new generation each time it is created.
     func highWatermark(of memoryPartition: MemoryPartition) -> UInt64?
 
     /// The last offsets of this node's own partitions in the memory topics that match one of the filters.

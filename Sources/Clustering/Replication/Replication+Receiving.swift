@@ -170,8 +170,8 @@ extension Replication {
         }
     }
 
-    /// Sends this node's clock reading, so that the peer gets the reading before any record with a timestamp from this
-    /// clock.
+    /// Sends this node's clock reading. The peer needs the reading before it receives any record that this node has
+    /// timestamped.
     private mutating func sendClock(on index: LaneIndex, in turn: inout ReplicationTurn) {
         guard lanes[index].version >= WireVersions.clocks,
             lanes[index].acceptsItems(settings)

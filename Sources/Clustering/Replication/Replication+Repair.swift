@@ -2,8 +2,9 @@ import Model
 
 // Requests missing records from peers when no peer pushes them to this node.
 extension Replication {
-    /// A hash of the last synced positions, for those records whose writer is not pushing to this node. If the hashes
-    /// of two nodes differ, the nodes exchange their positions to find out which records to pull.
+    /// A hash of how far this node has synced the records of processes that are not pushing to it, such as processes
+    /// that have ended. If two nodes have different hashes, they exchange their positions to find out which records to
+    /// pull.
     func digest(at now: MonotonicTime) -> UInt64 {
         let hashes = syncedRecords.vector.digest { !isPushed($0, at: now) }
         return hashes.reduce(0) { ($0 &* 31) &+ $1 }

@@ -187,9 +187,9 @@ package struct Replication {
         }
     }
 
-    /// Whether the lane (the replication connection) to some living peer has not started yet. That peer may already
-    /// have clients that need this node's announcements. So announcements are confirmed only after the lane has started
-    /// or has been reported as down.
+    /// Whether a living peer is still waiting for its lane (the replication connection) to start. Clients of that peer
+    /// may need this node's announcements. So no announcement counts as confirmed until the lane has started or has
+    /// been reported as down.
     private var isLaneOpening: Bool {
         living.contains { peer in
             index(of: peer).flatMap { lanes[$0].epoch } == nil && !departed.contains(peer) && !watch.isDown(peer)
@@ -212,9 +212,9 @@ package struct Replication {
         noteSilentLanes(in: &turn)
         let digest = digest(at: turn.now)
         updateEndedRuns(digest, registry, at: turn.now)
-        // While the disk is stalled, send a digest that cannot match. Matching digests would tell the peers that they
-        // have all records of ended processes. But this node may hold more of those records, which it has not synced
-        // yet.
+        // While the disk is stalled, this node may hold records of ended processes that it has not synced. The digest
+        // covers only synced records, so a match would wrongly tell a peer that it has everything. Send a digest that
+        // cannot match.
         let isStalled = syncedRecords.isStalled(for: settings.stallInterval, at: turn.now)
         for index in lanes.indices { advance(index, digest: isStalled ? ~digest : digest, in: &turn) }
         watchLanes(in: &turn)
@@ -257,7 +257,7 @@ package struct Replication {
         if hasNews, endedRuns.update(lastEndedRuns, through: syncedRecords.through) { peersVersion += 1 }
     }
 
-    /// For each node, the newest ended run (past process) for which this node has synced records.
+    /// For each node, its newest ended process among those whose records this node has synced.
     private var lastEndedRuns: [NodeID: Epoch] {
         var runs: [NodeID: [Epoch]] = [:]
         for origin in syncedRecords.vector.origins { runs[origin.node, default: []].append(origin.epoch) }

@@ -2,8 +2,8 @@ import Model
 
 /// Intervals and limits of replication.
 package struct ReplicationSettings: Sendable {
-    /// The configured number of replicas. A record is `replicated` once a majority of this many nodes has synced it. If
-    /// the cluster has fewer members, a majority of the members is enough.
+    /// The configured number of replicas. A record is `replicated` once a majority of the replicas has synced it, for
+    /// example 2 of 3. If the cluster has fewer members than replicas, a majority of the members is enough.
     package var replicas = 3
     /// The versions of the wire format that this node supports.
     package var versions = WireVersions.spoken
@@ -24,9 +24,9 @@ package struct ReplicationSettings: Sendable {
     package var clockInterval: Duration = .seconds(10)
     /// How long to wait for an acknowledgement before all unacknowledged frames are sent again.
     package var resendInterval: Duration = .milliseconds(250)
-    /// How long this node may delay the acknowledgement of a frame, so that the same acknowledgement can also report
-    /// the sync of its messages. The sender sees the delay as a longer round trip, so the delay must be much shorter
-    /// than ``resendInterval``.
+    /// How long this node may delay the acknowledgement of a frame. The delay lets one acknowledgement report both that
+    /// the frame has arrived and that it is synced. The delay must be much shorter than ``resendInterval``, or the
+    /// sender would resend the frame.
     package var acknowledgementDelay: Duration = .milliseconds(20)
     /// How long a peer may be silent before its records are requested from other nodes.
     package var stallInterval: Duration = .seconds(1)
@@ -38,8 +38,8 @@ package struct ReplicationSettings: Sendable {
     /// How long one direction of a connection may be silent before the connection is replaced. This is also the timeout
     /// of each new connection.
     ///
-    /// With the default of 2 s, there is one connection attempt per second. A new connection tries at 0 s, and TCP
-    /// retries at 1 s. TCP would then wait until 3 s, but the next connection already starts at 2 s.
+    /// With the default of 2 s, an unreachable peer gets a SYN every second. TCP sends the first SYN at 0 s and repeats
+    /// it at 1 s. At 2 s, the next connection starts.
     package var cycleInterval: Duration = .seconds(2)
     /// How long a living member can go without exchanging frames with this node before operators are warned.
     package var outageInterval: Duration = .seconds(5)
@@ -62,9 +62,9 @@ package struct ReplicationSettings: Sendable {
     /// - This node cannot confirm a change of the peer's interest (its subscribed filters). If a change arrives, this
     ///   node drops its copy of the filters, and the peer resends all of them later.
     package var maximumControlItems = 1_024
-    /// The maximum number of frames per direction that are received but not synced. When the peer reaches the limit,
-    /// this node stops sending frames. When this node reaches the limit, it grants the peer no more flow control
-    /// credit.
+    /// The maximum number of frames that a node has received from one peer but not synced yet. The limit applies in
+    /// both directions. This node stops sending to a peer that has reached it. If this node reaches it, the peer gets
+    /// no more flow control credit.
     package var maximumUnsyncedFrames = 65_536
     /// The maximum number of frames in flight to a peer that has acknowledged nothing for ``stallInterval``. Further
     /// records are held back and later sent in large frames. This keeps thousands of small frames from piling up during

@@ -18,7 +18,8 @@ package struct Scheduler {
     package static let makeUp: Duration = .seconds(30)
 
     private let own: NodeID
-    /// For each schedule that this node is responsible for, the time up to which its firings have been handled.
+    /// For each schedule that this node is responsible for, a point in time. All firings up to that time have been
+    /// handled.
     private var considered: [String: WallTime] = [:]
     /// Schedules whose firings are still running.
     private var running: Set<String> = []
@@ -92,8 +93,8 @@ package struct Scheduler {
 }
 
 extension Schedule.Action {
-    /// Whether a missed firing runs later. If true, a firing is retried after a temporary failure. It is also
-    /// postponed, not skipped, while the previous firing is running.
+    /// Whether a firing that cannot run on time runs later instead of being skipped. This applies after a temporary
+    /// failure, and while the schedule's previous firing is still running.
     package var isMadeUpFor: Bool {
         switch self {
         case .publish: true

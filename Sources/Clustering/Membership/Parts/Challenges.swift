@@ -77,8 +77,8 @@ package struct Challenges: Sendable {
         return steps.reversed()
     }
 
-    /// Processes the answer to a ping from the process that owns a disputed node id. Removes and returns the matching
-    /// challenge; nil if there is none.
+    /// Called when the owner of a disputed node id answers a ping. Removes and returns the matching challenge; nil if
+    /// there is none.
     package mutating func acknowledge(_ number: UInt32, from node: NodeID, run: Run) -> Challenge? {
         challenges.firstIndex { $0.node == node && $0.number == number && $0.incumbent == run }
             .map { challenges.remove(at: $0) }

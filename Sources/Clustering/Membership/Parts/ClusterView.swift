@@ -39,8 +39,8 @@ package struct ClusterView: Sendable {
 
     // MARK: Changes
 
-    /// Stores a record if it is newer than the known one. If both records report the same suspicion, adds `accusers` to
-    /// the members that share the suspicion.
+    /// Stores a record if it is newer than the known one. If the record only repeats a known suspicion, adds `accusers`
+    /// to the list of nodes that suspect the member.
     package mutating func merge(_ record: Member, accusers: [NodeID] = [], at now: MonotonicTime) -> Change {
         let known = others[record.id]
         if let known, record.precedence <= known.precedence {

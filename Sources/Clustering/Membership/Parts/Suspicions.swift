@@ -85,8 +85,8 @@ package struct Suspicion: Sendable {
         startedAt = now
         minimum = settings.probeInterval * (Double(settings.suspicionMultiplier) * max(1, log10(Double(members))))
         maximum = minimum * settings.suspicionMaximumFactor
-        // Two members cannot confirm the suspicion: the suspected member itself, and the member that suspected it
-        // first.
+        // Subtract two members that cannot confirm the suspicion: the suspected member itself, and the member that
+        // suspected it first.
         confirmationsExpected = max(0, min(settings.suspicionConfirmations, members - 2))
         _ = add(accusers)
     }

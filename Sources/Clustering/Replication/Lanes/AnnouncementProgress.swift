@@ -75,7 +75,7 @@ package struct AnnouncementProgress {
         }
     }
 
-    /// Checks which versions of this node's interest (its subscribed filters) and presence the peer has.
+    /// Checks whether the peer's copies of this node's subscribed filters and presence set are up to date.
     ///
     /// Version 0 means that the peer has dropped its copy, for example because it considered this node dead. This node
     /// then resends the whole set, at most once per `interval`.
@@ -159,7 +159,7 @@ package struct AnnouncementProgress {
 }
 
 extension LaneItem {
-    /// The version of the sender's presence that the receiver has after this item; nil if the item is not about
+    /// The presence version that the receiver reaches by applying this item. It is nil if the item is not about
     /// presence, or if more parts must follow.
     fileprivate var presenceThrough: UInt64? {
         switch self {

@@ -57,8 +57,8 @@ struct Lane {
     /// - the time that this node's frames have waited for an acknowledgement
     func silence(at now: MonotonicTime) -> Duration { max(now - lastHeard, window.silence(at: now)) }
 
-    /// Whether the lane has been idle for `time`, with no frames in flight. The peer must also be reachable, and no
-    /// control item or announcement may be queued.
+    /// Whether the lane is idle: the peer is reachable, no frames have been in flight for `time`, and no control item
+    /// or announcement is queued.
     func isIdle(for time: Duration, at now: MonotonicTime) -> Bool {
         isReachable && control.isEmpty && !told.isPending && window.isIdle(for: time, at: now)
     }
@@ -74,8 +74,8 @@ struct Lane {
 
     /// Returns whether a heartbeat (pulse) is due, and if so, marks it as sent.
     ///
-    /// Heartbeats are sent even on a busy connection, because they carry information that no other frame has. From a
-    /// heartbeat, the peer learns that this node lacks the peer's announcements or the records of a third node.
+    /// Heartbeats are sent even on a busy connection, because only they tell the peer what this node is missing. That
+    /// can be announcements from the peer, or records of a third node.
     mutating func takePulse(after interval: Duration, at now: MonotonicTime) -> Bool {
         guard now - lastPulse >= interval else { return false }
         lastPulse = now

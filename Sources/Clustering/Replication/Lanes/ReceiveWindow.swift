@@ -24,9 +24,9 @@ package struct ReceiveWindow {
         let number: UInt64
         /// The frame is not durable until the log is synced up to this local sequence number.
         let sequence: UInt64
-        /// The records of this frame that were refused because earlier records are missing: the last refused position
-        /// in each slot (hash bucket of topics). The frame becomes durable only after the peer has resent these records
-        /// and this node has synced them.
+        /// Set if this node refused records of the frame because earlier records were missing. Holds the last refused
+        /// position in each slot (hash bucket of topics). The frame becomes durable only after the peer has resent the
+        /// refused records and this node has synced them.
         let early: [Slot: UInt64]
     }
 

@@ -29,8 +29,8 @@ package struct RecordPush {
     private var preparedThrough: UInt64 = 0
     /// How many reads were running when the push restarted. Their results are ignored.
     private var staleReads = 0
-    /// Whether this pass through the log has skipped records that are no longer retained. The flag is cleared at the
-    /// end of the log.
+    /// Whether records were skipped while the log was read for this peer, because they are no longer retained. The flag
+    /// is cleared when the reading reaches the end of the log.
     private var leavesOut = false
     /// When to retry reading damaged records from the log.
     private var heldUpUntil = MonotonicTime.zero
@@ -160,8 +160,8 @@ package struct RecordPush {
 
     /// The next part of the log to read; nil if a read is running or the records come from memory.
     package mutating func nextRead(of own: Origin, byteLimit: Int, at now: MonotonicTime) -> JournalRead? {
-        // Wait until the reads that started before the push restarted have finished. Reads can finish in any order, so
-        // the result of a new read could be mistaken for the result of an old read and be ignored.
+        // After a restart of the push, wait until all older reads have finished. Their results are ignored. Reads can
+        // finish in any order, so a new read that finished first would be ignored by mistake.
         guard case .log(let from, false) = source, staleReads == 0, now >= heldUpUntil else { return nil }
         source = .log(from: from, isReading: true)
         return JournalRead(origin: own, from: from, after: after, byteLimit: byteLimit)
@@ -180,12 +180,13 @@ package struct RecordPush {
         if chunk.needsSnapshot { prepared += snapshot() }
         prepared += chunk.items(beyond: &after)
         if chunk.isHeldUp { heldUpUntil = now + pause }
-        // The read may skip a record that a newer record has replaced. After that, do not advance `preparedThrough`
-        // until the end of the log. Otherwise, the skipped record could count as replicated although the peer has
-        // neither that record nor the newer record.
+        // A read can skip an old record A because a newer record B has replaced it. A must not count as replicated
+        // before the peer has B, and B can be anywhere later in the log. So after a skip, do not advance
+        // `preparedThrough` until the end of the log.
         leavesOut = !chunk.isAtEnd && (chunk.leavesOut || leavesOut)
         if !leavesOut { preparedThrough = chunk.next - 1 }
-        // Switch to memory only at the end of the log. Only the log knows which positions no longer exist.
+        // Switch to the records in memory only at the end of the log. The peer must be told which positions no longer
+        // exist, and only a read of the log finds them.
         if chunk.isAtEnd, let position = tail.index(from: chunk.next) {
             source = .tail(index: position)
         } else {

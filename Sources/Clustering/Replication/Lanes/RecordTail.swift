@@ -9,7 +9,7 @@ package struct RecordTail {
     private let limit: Int
     /// How many records were removed.
     package private(set) var base = 0
-    /// The local sequence number from which all of this node's records are still in memory.
+    /// All records that this node wrote with this local sequence number or a higher one are still in memory.
     package private(set) var coveredFrom: UInt64
     /// The local sequence number of the newest record.
     package private(set) var lastSequence: UInt64

@@ -123,15 +123,15 @@ package struct SendWindow {
 
     /// Resets `ownDurable`, which says how far the peer has synced this node's records. Called when the push restarts.
     ///
-    /// Acknowledgements of frames from before the restart no longer advance `ownDurable`, because the peer may lack
-    /// records that precede those frames.
+    /// Frames that were sent before this call no longer advance `ownDurable` when they are acknowledged. The peer may
+    /// lack records that precede those frames.
     package mutating func restart(ownDurable: UInt64) {
         unsynced = unsynced.map { ($0.sequence, 0) }
         self.ownDurable = ownDurable
     }
 
-    /// Notes that there was nothing to send up to a local sequence number. If the peer has synced all frames, the
-    /// skipped range counts as synced too.
+    /// Notes that the peer needs none of the unsent records up to the local sequence number `sequence`. If the peer has
+    /// synced all frames, these records count as synced too.
     package mutating func passedOver(through sequence: UInt64) {
         if unsynced.isEmpty { ownDurable = max(ownDurable, sequence) }
     }

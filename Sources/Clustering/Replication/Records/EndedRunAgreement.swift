@@ -43,9 +43,9 @@ package struct EndedRunAgreement {
     ///   - isAlone: whether this node is configured to join a cluster but has not met a peer yet. In that case, it
     ///     cannot know which records the peers have.
     ///   - interval: how long all members must have agreed.
-    /// - Returns: true if the reachable peers agree with this node and the agreement has changed. The agreement has two
-    ///   parts: the digest, and whether all members agree. If the result is true, the caller must call
-    ///   ``update(_:through:)``.
+    /// - Returns: whether the caller must call ``update(_:through:)``. That is the case if all reachable peers report
+    ///   `digest`, and something has changed since the last update: either the digest, or whether all members agree on
+    ///   it.
     package mutating func compare(
         _ digest: UInt64, with peers: [Peer], members: Set<NodeID>, isAlone: Bool, interval: Duration,
         at now: MonotonicTime

@@ -9,8 +9,8 @@ package struct RepairRequests {
     private var requests: [RepairRequest] = []
     /// Records that have arrived but were not passed to the log yet.
     private var recovered: [Record] = []
-    /// The range that each peer was asked for. `at` starts as the time of the request, and is updated whenever the peer
-    /// sends a missing record.
+    /// The range that each peer was asked for. `at` is the time of the last progress: when the request was sent, or
+    /// when the peer last delivered a missing record.
     private var asked: [NodeID: (run: AbsentRun, at: MonotonicTime)] = [:]
 
     package init() {}

@@ -1,8 +1,8 @@
 import Model
 
 /// Finds which of this node's records are on enough nodes to count as `replicated`. A record must be synced on a
-/// majority of the configured replicas. If the cluster has fewer members than that configured number, a majority of the
-/// members is enough.
+/// majority of the configured replicas, for example on 3 of 5. If the cluster has fewer members than replicas, a
+/// majority of the members is enough.
 package struct ReplicatedCount {
     private let replicas: Int
     private let minimumMembers: Int

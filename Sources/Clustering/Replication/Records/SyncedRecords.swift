@@ -13,8 +13,8 @@ package struct SyncedRecords {
     /// Ranges of positions that no longer exist and are skipped. `vector` advances past a range once the log is synced
     /// up to the `sequence` of that range.
     private var absent: [(sequence: UInt64, run: AbsentRun)] = []
-    /// When the disk last finished a sync. If nothing was waiting for a sync, the time is reset when new records
-    /// arrive. Used to detect a stalled disk.
+    /// Used to detect a stalled disk: the time when the last sync finished. If the disk was idle, this is the time when
+    /// new records arrived.
     private var lastSync = MonotonicTime.zero
 
     /// Initializes the state from the contents of the log at startup.

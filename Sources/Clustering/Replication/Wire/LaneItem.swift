@@ -20,9 +20,9 @@ package enum LaneItem: Sendable {
     case pulled(Origin)
     /// A heartbeat.
     ///
-    /// `digest` is a hash of the sender's positions, for those records whose writer is not pushing them. The receiver
-    /// announces its subscribed filters and its presence with version numbers. `interest` and `presence` are the
-    /// versions that have reached the sender.
+    /// - `digest` is a hash of how far the sender has synced the records of processes that are not pushing to it.
+    /// - `interest` is the version of the receiver's subscribed filters that the sender has.
+    /// - `presence` is the version of the receiver's presence set that the sender has.
     case pulse(digest: UInt64, interest: UInt64, presence: UInt64?)
     /// The changes that turn version `base` of the sender's interest (its subscribed filters) into `version`. If `base`
     /// is 0, they replace everything.
