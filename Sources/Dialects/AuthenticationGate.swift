@@ -4,8 +4,8 @@ import JSON
 /// Decides which messages a client may send before it authenticates: the authentication messages themselves, and a few
 /// harmless ones.
 ///
-/// Every other message is refused. Only the outer JSON object (the envelope) of such a message is parsed, so that the
-/// refusal can carry the client's `id`.
+/// Every other message is refused. The gate parses only a message's outer JSON object (the envelope). The envelope
+/// holds the message's type, and the `id` that the refusal must carry.
 package struct AuthenticationGate: Sendable {
     /// The size limit of a message before authentication: 20 KiB, enough for the longest accepted token (16 KiB).
     package static let messageLimit = 20_480
@@ -31,8 +31,8 @@ package struct AuthenticationGate: Sendable {
     /// Checks a message from a client that has not authenticated. Returns nil if the message is allowed. Otherwise
     /// returns a request that sends the refusal to the client.
     ///
-    /// Also returns nil if the message has no valid envelope. The conversation then refuses it in the protocol's
-    /// format.
+    /// Also returns nil if the message has no valid envelope. The protocol handler then refuses that message in the
+    /// protocol's own format.
     func refusal(of text: [UInt8]) -> Request? {
         guard !allowed.isEmpty, let fields = try? JSONView(parsing: text).fields([key, "id"]),
             let type = fields[0]?.string,

@@ -40,15 +40,15 @@ package protocol Dialect: AnyObject {
     /// The size limit of a client's message in bytes. `nil` means the node's limit.
     var messageLimit: Int? { get }
 
-    /// Whether this protocol handler keeps its own list of subscriptions, and lets the client subscribe again. Default
-    /// false.
+    /// Whether this protocol handler keeps its own list of the client's subscriptions. Default false.
     ///
-    /// If true, the handler is told about a gap or an ended subscription at once, even while events are queued for a
-    /// slow client. If it were told later, it could apply the notice to the client's next subscription.
+    /// If true, notices about lost messages and ended subscriptions reach the handler at once. They do not wait behind
+    /// the events that are queued for a slow client. A late notice could arrive after the client has subscribed again,
+    /// and the handler would apply it to the wrong subscription.
     var tracksSubscriptions: Bool { get }
 
-    /// The default rate limit in requests per second, used if the operator configured none. The node throttles reads
-    /// from a client that exceeds it. `nil` means no limit.
+    /// The default rate limit in requests per second, used if the operator configured none. If a client exceeds the
+    /// limit, the node reads from that client more slowly. `nil` means no limit.
     var requestsPerSecond: Int? { get }
 
     /// Returns the steps for a text message. An invalid message results in a `.refuse` request, or in a step that

@@ -107,8 +107,8 @@ package enum DialectTable {
         }
     }
 
-    /// Whether a connection's first bytes are MQTT, the only protocol that runs directly on TCP. An HTTP request begins
-    /// with text, and MQTT with a binary header of two bytes.
+    /// Whether a connection's first bytes are MQTT, the only protocol that runs directly on TCP. MQTT begins with a
+    /// binary header of two bytes, whereas an HTTP request begins with text.
     package static func beginsSocket(_ bytes: UnsafeRawBufferPointer) -> Bool {
         bytes.prefix(2).contains { !(0x20..<0x7F).contains($0) && !"\r\n".utf8.contains($0) }
     }

@@ -9,8 +9,8 @@ package struct EventEncoding: Hashable, Sendable {
     /// The client's options that affect the encoding, such as the fields of a GraphQL subscription. Empty if there are
     /// none.
     private let variant: [UInt8]
-    /// The hash is computed once and stored, because fan-out looks up the encoding of every branch (additional session
-    /// of a connection).
+    /// The hash is computed once and stored, because the encoding is looked up often: for every branch (an additional
+    /// session on a connection) that a message is delivered to.
     private let storedHash: Int
     /// Whether events are sent as binary WebSocket messages instead of text messages.
     package let isBinary: Bool

@@ -22,8 +22,8 @@ package struct JSONMembers: Sendable {
 }
 
 extension JSONView {
-    /// The value in a normalized form. Two values have the same bytes if and only if ``structurallyEquals(_:)`` is
-    /// true.
+    /// The value in a normalized form. Two values have the same normalized form if and only if
+    /// ``structurallyEquals(_:)`` is true.
     ///
     /// Only for comparisons within one process: the format may change.
     package var meaning: [UInt8] {

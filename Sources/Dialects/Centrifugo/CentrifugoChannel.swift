@@ -6,15 +6,15 @@ struct CentrifugoChannel {
     let name: String
     let topic: TopicName
     let namespace: CentrifugoNamespace
-    /// The users that are listed in the name of a user-limited channel; nil for other channels. Only these users may
-    /// read the channel without a subscription token.
+    /// The only users who may read the channel without a subscription token; nil if there is no such restriction. A
+    /// user-limited channel lists them in its name, as in `chat#ann,bob`. For a private channel, the list is empty.
     private let users: [Substring]?
     /// Whether the topic belongs to a Pusher app.
     private let isReserved: Bool
 
     /// The maximum length of a name in bytes.
     private static let nameLimit = 255
-    /// Replaces a leading `$`, which would make the topic a system topic.
+    /// The text that replaces a leading `$` in a channel's name. With the `$`, the topic would be a system topic.
     private static let escapedDollar = "%24"
     /// The header that holds the channel's full name if the topic's name had to be shortened.
     private static let nameHeader = ":name"

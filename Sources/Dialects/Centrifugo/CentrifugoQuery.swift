@@ -27,7 +27,7 @@ enum CentrifugoQuery {
             return .presence(channel.topic)
         }
         try channel.requireHistory()
-        // The result excludes the publication at `since`, whether it is read forward or backward.
+        // The result must not include the publication at `since`. A backward read therefore starts one offset earlier.
         if isReversed, since?.offset != 0 { since?.offset -= 1 }
         let end = NumberedHistory.Start.local(isReversed ? .newest : .oldest)
         guard let start = since == nil ? end : since?.start else { throw CentrifugoError(.unrecoverablePosition) }

@@ -32,10 +32,10 @@ package struct CentrifugoSettings: Sendable {
     /// How durably a message must be stored before its publish is answered. Applies to channels with history.
     package var acknowledgement = Acknowledgement.replicated
 
-    /// The user that publishes for the server API and owns the topics of channels.
+    /// The user name under which the server API publishes. This user also owns the topics of channels.
     ///
-    /// The name starts with `$`. For such users, the broker detects duplicate messages by the message id alone, which
-    /// is what Centrifugo's `idempotency_key` requires.
+    /// If a user's name starts with `$`, the broker detects duplicate messages by the message id alone. Centrifugo's
+    /// `idempotency_key` requires this behavior.
     package static let serverUser = "$centrifugo"
 
     package init() {}

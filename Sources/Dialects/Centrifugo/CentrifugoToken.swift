@@ -10,7 +10,7 @@ struct CentrifugoToken {
     /// The channel that a subscription token is for; empty in a connection token.
     let channel: String
     let grant: CentrifugoGrant
-    /// The server-side subscriptions of a connection token.
+    /// The channels to which the server subscribes the client when it connects. Only a connection token has them.
     let subscriptions: [(channel: String, grant: CentrifugoGrant)]
 
     /// Returns nil if the token is empty, or if the node ignores it.

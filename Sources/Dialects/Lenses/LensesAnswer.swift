@@ -116,7 +116,7 @@ struct LensesAnswer {
 
     /// Writes `key` and `value`.
     ///
-    /// - `key` is written if `*` selected exactly one message key.
+    /// - `key` is written only if the query selects `*`, and exactly one of the resulting columns is a message key.
     /// - If the only column is a whole message, `value` is that message.
     /// - Otherwise, `value` is an object with one field per column. If a column holds a whole message, the fields of
     ///   that message become fields of the object.
@@ -154,8 +154,9 @@ struct LensesAnswer {
         writer.endObject()
     }
 
-    /// The maximum total size of the messages whose fields are merged into one row's `value`: 2 MiB. Further messages
-    /// stay nested, because making their field names unique would block the event loop.
+    /// The maximum total size of the messages whose fields are merged into one row's `value`: 2 MiB. A message that no
+    /// longer fits within this limit is written as a nested object instead. Merging has to make all field names unique,
+    /// which would block the event loop for large messages.
     private static let flattenedByteLimit = 2 << 20
 
     /// Returns the name, with a number appended if another column already has it.
@@ -175,7 +176,8 @@ struct LensesAnswer {
 
     static let noMetadata = Array(#"{"type":"METADATA","data":{"fields":[]}}"#.utf8)
 
-    /// Encodes a topic for `SHOW TABLES`. Partitions and replicas are `null`, because they differ from Kafka's.
+    /// Encodes a topic for `SHOW TABLES`. The numbers of partitions and replicas are `null`, because these terms do not
+    /// mean the same in Roost as in Kafka.
     static func table(_ name: String, number: Int64) -> [UInt8] {
         var writer = JSONWriter()
         writer.beginObject()

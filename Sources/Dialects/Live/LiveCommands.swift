@@ -150,7 +150,8 @@ package enum LiveCommands {
 
     private static func create(_ attributes: LiveAttributes) throws(Refusal) -> Command {
         let texts = try attributes.topicTexts()
-        // This method creates only one topic. Rejoin a list such as "a,b", so that it is refused as an invalid name.
+        // Only one topic can be created at a time. If the client sent several names, join them with commas. The result,
+        // such as "a,b", is then refused as an invalid name.
         var create = Command.CreateTopic(name: try LiveAttributes.topic(texts.joined(separator: ",")))
         switch try attributes.string("kind") {
         case nil, "stream": create.kind = .stream

@@ -10,8 +10,8 @@ import Model
 /// - If the node ends a subscription (the topic is deleted, or the client may no longer read it), it sends
 ///   `{"type":"unsubscribed","topic","error","code"}`.
 /// - Errors that belong to no request, such as an exceeded rate limit, are `{"type":"error","error","code"}`.
-/// - If the client must still authenticate, the session's data has `authenticateWithinMs`. The client must send `auth`
-///   first, and wait for the response before it sends other requests.
+/// - If the client must still authenticate, the node's first message has `authenticateWithinMs`. The client must send
+///   `auth` first, and wait for the response before it sends other requests.
 /// - The response to a message that is not a valid request has the method `""`.
 /// - Every request in a batch is answered, so `ack: none` is treated as `ack: accepted`. A request for several topics
 ///   adds one response for each topic.
@@ -72,7 +72,7 @@ package final class LiveConversation: TranslatingDialect {
     }
 
     package func encode(_ reply: Reply, to reference: RequestReference) -> [[UInt8]] {
-        // Replies are never compact, because paging through history needs the ids of messages.
+        // Replies never use the `compact` encoding. It omits message ids, which clients need to page through history.
         let text = LiveReplies.text(reply, to: reference, variant == .compact ? .plain : variant)
         guard let number = reference.batch, reply.isLast else { return [text] }
         return batches.addResponse(text, to: number).map { [$0] } ?? []

@@ -7,8 +7,8 @@ enum LiveCursors {
     /// Parses `since`: `"beginning"`, a cursor (an object or compact text), `{"last": n}`, `{"time": iso}`, or an
     /// object with a cursor for each topic.
     ///
-    /// A single cursor and a set of per-topic cursors are both objects. Their values tell them apart: a single cursor
-    /// contains numbers, and the set contains cursors.
+    /// An object whose values are numbers is a single cursor. An object whose values are cursors has one cursor for
+    /// each topic.
     static func since(_ attributes: LiveAttributes) throws(Refusal) -> Command.Since? {
         guard let value = try attributes.value("since") else { return nil }
         return try since(value)

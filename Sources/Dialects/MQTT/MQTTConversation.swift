@@ -12,9 +12,9 @@ package final class MQTTConversation: Dialect {
     /// The node stops reading from a client while more than this many bytes of its input are buffered. Input is
     /// buffered while an earlier packet waits for its answer.
     private static let pauseThreshold = 16_384
-    /// The node closes the connection if the buffered input exceeds this multiple of the maximum packet size. It is not
-    /// enough to stop reading, because compressed messages that were already read can become much larger when they are
-    /// decompressed.
+    /// The node closes the connection if the buffered input is larger than this many packets of the maximum size. The
+    /// buffer can grow even after the node has stopped reading, because WebSocket messages that were already read may
+    /// still have to be decompressed.
     private static let backlogPackets = 8
     /// How many packets are handled before the event loop serves other connections. One WebSocket message can contain
     /// far more packets.
@@ -131,8 +131,8 @@ package final class MQTTConversation: Dialect {
                 let unopened = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
                 try accept(handshake, unopened, &turn)
             }
-            // This is the last chance to handle packets. Packets beyond the limit are dropped; none of them was
-            // acknowledged.
+            // This is the last chance to handle packets. Any packets after the first `packetsPerTurn` are dropped. That
+            // is allowed, because the node has not acknowledged them.
             for _ in 0..<Self.packetsPerTurn {
                 guard case .connected = stage, let packet = try decoder.next() else { break }
                 try receive(packet, &turn)

@@ -9,14 +9,15 @@ struct MQTTDeliveries {
 
     private let aliasCount: Int
     private var aliases: [TopicName: Int] = [:]
-    /// For each delivery, the type of packet that the client must send next. The limit on unacknowledged deliveries
-    /// also limits the number of entries.
+    /// For each delivery, the type of packet that the client must send next. The dictionary stays small, because a
+    /// client may have only a limited number of unacknowledged deliveries.
     private var expected: [UInt16: MQTTPacket.Kind] = [:]
 
     /// - Parameter aliasMaximum: the client's Topic Alias Maximum.
     init(aliasMaximum: UInt32) { aliasCount = Int(min(aliasMaximum, Self.aliasLimit)) }
 
-    /// Sends a delivery. A message that the client cannot receive counts as delivered [MQTT-3.1.2-25].
+    /// Sends a delivery. If the message cannot be sent to this client, for example because it is too large, it is
+    /// dropped and counts as delivered [MQTT-3.1.2-25].
     mutating func deliver(_ delivery: ConsumerDelivery, at now: WallTime, _ turn: inout MQTTTurn) {
         let isSent = send(delivery, at: now, &turn)
         guard delivery.guarantee > .unacknowledged else { return }

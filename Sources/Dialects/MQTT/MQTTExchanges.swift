@@ -2,8 +2,9 @@ import Model
 
 /// The QoS 2 messages that a client has sent and not released yet (§4.3.3). Each of them is an *exchange*.
 ///
-/// In a persistent session, the node replicates this state before it publishes a message. If the client sends the
-/// message again, to any node, the message gets the same id. The broker then discards the message as a duplicate.
+/// In a persistent session, the node replicates the list of exchanges before it publishes a message. If the client
+/// sends the message again, any node can therefore give it the same message id as the first time. The broker then
+/// discards the message as a duplicate.
 struct MQTTExchanges {
     /// The maximum number of unreleased QoS 2 messages in a persistent session. The limit makes sure that their encoded
     /// list fits into the stored state of the session.

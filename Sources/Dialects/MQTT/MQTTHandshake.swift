@@ -5,7 +5,8 @@ import Model
 package struct MQTTSettings: Sendable {
     /// The longest time that a session is kept without a connection; default 7 days.
     package var sessionExpiry: Duration = .seconds(7 * 86_400)
-    /// MQTT 5 clients with a longer keep-alive are asked to use this one; default 60 s.
+    /// The longest keep-alive that the node wants; default 60 s. If an MQTT 5 client requests more, the node asks it to
+    /// use this value instead.
     package var keepAlive: Duration = .seconds(60)
     /// The time limit from opening a connection until the node sends CONNACK; default 10 s.
     package var connectLimit: Duration = .seconds(10)

@@ -6,12 +6,14 @@ import Model
 struct MQTTPublisher {
     /// The Receive Maximum that the node announces.
     ///
-    /// Many clients ignore this value. So when a client has this many unanswered packets, the node only stops reading
-    /// from it. The node disconnects the client only if the client has too many unreleased QoS 2 messages.
+    /// Many clients ignore this value. So the node does not disconnect a client that has this many unanswered packets.
+    /// Instead, it stops reading from that client. Unreleased QoS 2 messages are an exception: a client that has too
+    /// many of them is disconnected.
     static let receiveMaximum = 1_024
     /// The Topic Alias Maximum that the node announces.
     static let aliasMaximum: UInt32 = 10
-    /// The longest name that can have an alias, in bytes. This limits the work that a tiny packet can cause.
+    /// The longest topic name that can have an alias, in bytes. Without this limit, a tiny packet with an alias could
+    /// make the node process a very long name.
     static let aliasedNameLimit = 1_024
     /// The node stops reading from a client if the messages in `held` exceed this size, in bytes.
     private static let heldByteLimit = 1 << 20
@@ -19,8 +21,8 @@ struct MQTTPublisher {
     private let settings: MQTTSettings
     private var aliases: [UInt32: String] = [:]
     private var exchanges: MQTTExchanges
-    /// Tracks when the state of the QoS 2 messages is saved. It is nil if the session ends with its connection, because
-    /// such a session saves nothing.
+    /// The progress of saving the state of the QoS 2 messages. It is nil if the session is not persistent, because only
+    /// persistent sessions save this state.
     private var saves: Saves?
     /// Actions that wait until the state of the QoS 2 messages is saved. Later messages are queued behind these
     /// actions, to keep the order.
@@ -30,8 +32,8 @@ struct MQTTPublisher {
     /// The request number of the first entry in `answers`.
     private var firstNumber: UInt32 = 0
 
-    /// Counts how often the state of the QoS 2 messages is saved. Only one save operation runs at a time. Changes that
-    /// are made in the meantime are part of the next operation.
+    /// Counts the operations that save the state of the QoS 2 messages. Only one operation runs at a time. If the state
+    /// changes while an operation runs, the next operation saves the change.
     private struct Saves {
         var needed: UInt64 = 0
         var started: UInt64 = 0

@@ -22,9 +22,9 @@ struct MQTTSession {
             throw MQTTFailure(.implementationSpecific, "the stored session cannot be read (\(error)): start clean")
         }
         publisher = MQTTPublisher(exchanges, isLasting: isLasting, context.node.mqtt)
-        // Fan-out sends the same bytes to all subscribers. It does not store messages for an offline client, and it
-        // cannot skip a message that is too large for one client. So a session may use fan-out only if it is new, is
-        // not persistent, and accepts packets of every allowed size.
+        // The broker's fan-out sends the same bytes to all subscribers. It does not store messages for an offline
+        // client, and it cannot skip a message that is too large for one client. So a session may use fan-out only if
+        // it is new, is not persistent, and accepts packets of every allowed size.
         let takesEveryMessage = turn.encoder.packetLimit >= context.mqttPacketLimit
         subscriptions = MQTTSubscriptions(allowsFanOut: !isLasting && !consumer.isResumed && takesEveryMessage)
         deliveries = MQTTDeliveries(aliasMaximum: handshake.connect.properties.number(.topicAliasMaximum) ?? 0)

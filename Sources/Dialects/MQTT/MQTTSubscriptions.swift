@@ -3,9 +3,10 @@ import Model
 
 /// Carries out SUBSCRIBE and UNSUBSCRIBE, one packet at a time.
 ///
-/// QoS 0 subscriptions without options use the broker's fan-out, which encodes a message once for all subscribers. That
-/// changes once a client asks for a higher QoS, an option or a shared subscription. From then on, all new subscriptions
-/// of that client go through its consumer (its stored session), which prepares each delivery separately.
+/// Messages reach a client in one of two ways. The broker's fan-out encodes a message once for all subscribers. The
+/// client's consumer (its stored session) prepares each delivery separately. QoS 0 subscriptions without options use
+/// the fan-out. Once a client asks for a higher QoS, an option or a shared subscription, that subscription and all
+/// later ones use the consumer.
 struct MQTTSubscriptions {
     /// A subscription that has just been granted.
     struct Granted {
@@ -35,8 +36,8 @@ struct MQTTSubscriptions {
 
     init(allowsFanOut: Bool) { usesFanOut = allowsFanOut }
 
-    /// Whether a SUBSCRIBE or UNSUBSCRIBE is unanswered. Later packets wait for the answer. So if a client subscribes
-    /// and then publishes, it receives its own message.
+    /// Whether a SUBSCRIBE or UNSUBSCRIBE is unanswered. Later packets wait for the answer. For example, a PUBLISH
+    /// right after a SUBSCRIBE waits until the subscription is active, so the client receives its own message.
     var isChanging: Bool { change != nil }
 
     /// Whether the client subscribes to exactly this name through the broker's fan-out, and not through its consumer.
@@ -88,7 +89,8 @@ struct MQTTSubscriptions {
     /// Handles a reply from the broker. Once all replies have arrived, answers the client and returns the granted
     /// subscriptions.
     ///
-    /// - Parameter index: the position of the filter; nil for the consumer's reply.
+    /// - Parameter index: which of the packet's filters the reply is for. It is nil if the reply comes from the
+    ///   client's consumer (its stored session), which answers for several filters at once.
     mutating func answered(_ reply: Reply, at index: Int?, _ turn: inout MQTTTurn) throws(MQTTFailure) -> [Granted] {
         guard let positions = index.map({ [$0] }) ?? change?.ofConsumer else { return [] }
         switch reply {

@@ -159,7 +159,7 @@ package final class NewLoomConversation: TranslatingDialect {
             messages[number] = nil
             return error
         }
-        // If the publish is no longer in `messages`, its topic could not be created. The client already has that error.
+        // If `messages` has no entry, creating the topic has failed, and the client has already received an error.
         guard let publish = messages.removeValue(forKey: number) else { return [] }
         guard case .topicUnknown(let topic) = refusal, reference.method == "message" else { return error }
         messages[number] = publish

@@ -49,8 +49,8 @@ enum NewLoomEvents {
         let payload = content(of: message)
         let id = self.id(of: message.topic, .streams, in: payload)
         let time = Timestamp.text(item.record.time.wall)
-        // The type is normally the event's name. If the event has the default name, the publisher may have sent
-        // NewLoom's own format, so use the `type` field of the message.
+        // The type is normally the event's name. But "new-message" is only the default name. In that case the payload
+        // may be in NewLoom's own format, so prefer the payload's `type` field.
         let type = message.event == "new-message" ? payload?["type"]?.string ?? "" : message.event
         guard let payload, payload.kind == .object else { return other(message, .streams, id) }
         switch type {

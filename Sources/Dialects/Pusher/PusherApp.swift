@@ -135,8 +135,8 @@ package final class PusherApp: Sendable {
         var defaults = TopicDefaults()
         defaults.owner = Self.owner
         defaults.retention = Retention(seconds: UInt64(PusherCacheSearch.lifetime.components.seconds))
-        // On a system topic, other Roost users (guests) get at most the rights Peek and Read. With the right Execute,
-        // even users without any role could send requests.
+        // On a system topic, other Roost users (guests) get at most the Peek and Read permissions. The Execute
+        // permission is removed, because it would let even users without a role send requests.
         let guest = topic.isSystem ? settings.guestRights.intersection([.peek, .read]) : settings.guestRights
         defaults.permission = PermissionMask(guest: guest, owner: .all, group: PermissionMask.standard.group)
         return defaults
@@ -148,7 +148,8 @@ package final class PusherApps: Sendable {
     package let all: [PusherApp]
     private let byKey: [String: PusherApp]
     private let byID: [String: PusherApp]
-    /// A callback for the webhook events that only this node knows about. Called on any event loop.
+    /// A callback for the webhook events that only this node knows about: client events and cache misses. It may be
+    /// called on any event loop.
     let report: @Sendable (PusherWebhookEvent) -> Void
 
     package static let none = PusherApps([])

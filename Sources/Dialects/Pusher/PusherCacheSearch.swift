@@ -1,7 +1,8 @@
 import Broker
 import Model
 
-/// Searches a cache channel's history backwards for the newest event that is not a client event.
+/// Searches a cache channel's history backwards for the newest event. Client events (events that subscribers send to
+/// each other) are skipped.
 package struct PusherCacheSearch: Sendable {
     /// How long an event stays in the cache.
     static let lifetime: Duration = .seconds(30 * 60)

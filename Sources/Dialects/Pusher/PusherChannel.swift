@@ -40,13 +40,13 @@ package struct PusherChannel: Equatable, Sendable {
 
 /// Maps the channels of an app to topics.
 ///
-/// A prefix is empty or ends with a slash, and channel names contain no slash. So apps with different prefixes never
-/// share a topic.
+/// A topic's name is a prefix followed by the channel's name. Apps with different prefixes never share a topic, because
+/// a prefix is empty or ends with a slash, and channel names contain no slash.
 package struct PusherNamespace: Equatable, Sendable {
     /// The start of the topic names of public channels; default `pusher/APP/`.
     package var publicPrefix: String
-    /// The start of the topic names of private and presence channels; default `$pusher/APP/`. These are system topics,
-    /// which the filter `#` in a role does not match.
+    /// The start of the topic names of private and presence channels; default `$pusher/APP/`. The `$` makes them system
+    /// topics. A role that grants access to `#` does not cover system topics.
     package var privatePrefix: String
     private let userPrefix: String
 

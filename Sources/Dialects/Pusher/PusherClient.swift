@@ -10,10 +10,10 @@ struct PusherClient {
     private var subscriptions: PusherSubscriptions
     /// A sign-in that will be confirmed once the subscription to the user's channel is active.
     private var pendingSignIn: PusherCredentials.SignIn?
-    /// Collects the watched users who are online at sign-in; nil at all other times.
+    /// During a sign-in, collects the users on the client's watchlist who are online. It is nil at all other times.
     private var onlineAtSignIn: [String]?
-    /// One webhook event for each client event that the broker has not answered yet, in order. The list stays short,
-    /// because the broker answers in the same iteration of the event loop.
+    /// The webhook events for client events that are being published, in order. Each is reported when the broker
+    /// confirms the publish. The list stays short, because the broker answers in the same iteration of the event loop.
     private var unanswered: ArraySlice<PusherWebhookEvent> = []
     /// The rate limit's current one-second window: when it began, and how many client events it has counted.
     private var rate = (start: WallTime(milliseconds: 0), count: 0)
@@ -116,8 +116,8 @@ struct PusherClient {
         case (.clientEvent, _):
             if let event = unanswered.popFirst() { report(event) }
             return []
-        // The protocol cannot report that these requests failed. Close the connection, because the client would
-        // otherwise assume that they succeeded.
+        // The protocol has no error message for any other request. Close the connection, because the client would
+        // otherwise assume that the request succeeded.
         case (_, .refused(let refusal)): return PusherConversation.close(.overCapacity, refusal.sentence)
         case (.signIn, _): return confirmSignIn()
         case (.watch, _):
@@ -146,7 +146,7 @@ struct PusherClient {
         case .subscriptionEnded(let topic, let refusal):
             subscriptions.fail(topic, with: PusherError(ofSubscription: refusal))
         case .refused(let refusal): [.send(PusherFrames.error(refusal.sentence))]
-        // Some clients, such as Pysher, reconnect only after this event and ignore close codes.
+        // Some clients, such as Pysher, ignore close codes. They reconnect only if they receive this error event.
         case .draining: [.send(PusherFrames.error(Refusal.draining.sentence, code: .reconnect))]
         case .instruction: PusherConversation.close(.unauthorized, "the application has ended this user's connections")
         // The protocol has no cursors, gaps, tokens, requests or queue groups.

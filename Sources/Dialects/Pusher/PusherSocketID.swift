@@ -2,7 +2,8 @@ import Model
 
 /// The id of a connection: two decimal numbers with a dot between them.
 ///
-/// It is the session's id in another notation. So any node can exclude the connection from an event without a lookup.
+/// A publisher passes a socket id to exclude that connection from an event. The socket id is the session's id in
+/// another notation, so any node can identify the session without a lookup.
 package struct PusherSocketID: Equatable, Sendable {
     package let text: String
     /// nil if no session can have this id.

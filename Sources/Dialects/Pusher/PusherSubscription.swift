@@ -5,10 +5,11 @@ import Model
 ///
 /// Most channels need a single command. Cache and presence channels take more steps:
 ///
-/// 1. Subscribe without messages. This grants access, fixes a position in the topic, and starts the member events.
+/// 1. Subscribe with a condition that no message meets. This grants access, returns the current position in the topic,
+///    and starts the notifications about members who join or leave.
 /// 2. Find the cached event before that position.
 /// 3. List the members, and check that there is room for another one.
-/// 4. Subscribe again, now with messages and as a member.
+/// 4. Subscribe again from that position, now without the condition and as a member.
 ///
 /// With these steps, the client gets the confirmation first, then the cached event, and then each later event exactly
 /// once.
@@ -16,8 +17,8 @@ struct PusherSubscription {
     let channel: PusherChannel
     /// The client's identity as a member; nil unless the channel is a presence channel.
     let identity: MemberIdentity?
-    /// Identifies this subscription in replies, so that a late reply for an earlier subscription to the same channel is
-    /// not mistaken for a reply to this subscription.
+    /// Identifies this subscription in the broker's replies. The channel alone is not enough, because a late reply may
+    /// belong to an earlier subscription to the same channel.
     let number: UInt32
     private let app: PusherApp
     /// Whether the connection is subscribed already and only needs another confirmation.

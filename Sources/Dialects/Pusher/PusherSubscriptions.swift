@@ -40,7 +40,8 @@ struct PusherSubscriptions {
     mutating func remove(_ topic: TopicName) -> [DialectStep] {
         guard let removed = subscriptions.removeValue(forKey: topic) else { return [] }
         pending[removed.number] = nil
-        // The subscription to a user's channel shows that the user is online. It lasts as long as the connection.
+        // Do not unsubscribe from a user's channel. That subscription marks the user as online, so it must last as long
+        // as the connection.
         return removed.channel.kind == .user ? [] : [PusherRequest.silent.step(.unsubscribe([TopicFilter(topic)]))]
     }
 

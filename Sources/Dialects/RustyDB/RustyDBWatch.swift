@@ -59,9 +59,9 @@ package final class RustyDBWatchConversation: Dialect {
             // Read one row to check that the topic is a table. The request fails for a stream.
             var rows = Command.History(topic: topic, since: .beginning, limit: 1)
             rows.rowsOnly = true
-            // Add a condition on event names, because a condition changes how the broker delivers messages. The broker
-            // then passes each message to this object, instead of sending a frame that all subscribers share. This
-            // object can then add its resume token to each event.
+            // Each event needs this connection's own resume token, so the frame that all subscribers share cannot be
+            // used. If a subscription has a condition, the broker passes each message to this object instead of sending
+            // the shared frame. That is why the subscription has a condition on event names.
             let events = [RowEvent.create, .update, .delete].map(\.rawValue)
             return [
                 request("watch-table", .history(rows)),

@@ -125,7 +125,8 @@ extension SQLatteQueries {
         SQLatteReplies.message("query_start") { SQLatteReplies.strings([("query_id", id(number))], to: &$0) }
     }
 
-    /// The time after which a query that reads no messages reports a progress of 50 %. It is 10 s.
+    /// If a query reads no messages, its progress is estimated from the elapsed time. The estimate reaches 50 % after
+    /// this many milliseconds.
     private static let halfTime: Int64 = 10_000
 
     /// Returns the progress as the percentage of messages read. It stays below 100 until the end, because a join may

@@ -8,19 +8,19 @@ import Model
 /// - flags; bit 0: some topics are left out
 /// - the time in ms
 /// - the origins (processes that wrote messages): their count, then the node and epoch of each
-/// - the topics: their count, then for each topic its name and its number of partitions. Each partition follows as the
-///   index of its origin, its generation and its offset.
+/// - the topics: their count, then the name, the number of partitions and the partitions of each topic. A partition
+///   consists of an index into the list of origins, the topic's generation, and an offset.
 ///
 /// An id is at most ``textLimit`` bytes long. If the id would be longer, topics without recent messages are omitted.
-/// When a client resumes, each omitted topic is read from the id's time minus ``margin``. The client may therefore
-/// receive some messages twice.
+/// When a client resumes, it reads each omitted topic starting ``margin`` before the time in the id. The client may
+/// therefore receive some messages twice.
 struct EventStreamPositions {
     /// The size limit of an id in bytes: 4 KiB.
     static let textLimit = 4_096
     /// The maximum number of topics in an id.
     static let topicLimit = 512
-    /// If a topic is omitted from an event id, a resuming client reads that topic from the id's time minus this margin:
-    /// 60 s.
+    /// A safety margin for topics that are omitted from an event id: 60 s. A client that resumes reads these topics
+    /// starting this long before the time in the id.
     static let margin: Duration = .seconds(60)
     static let formatVersion: UInt8 = 1
     /// The size limit of an id before base64url encoding, not counting the id's header.

@@ -19,7 +19,7 @@ package struct CentrifugoCall {
     /// The maximum number of publications in the result of `history`.
     private static let historyLimit = 1_000
 
-    /// A result, or the commands that the broker must run first.
+    /// The state of a call: either its result, or the commands that the broker must run before the result is known.
     package enum Progress<Value> {
         case done(Value)
         /// `next` takes one reply for each command.
@@ -203,7 +203,7 @@ extension CentrifugoCall.Progress {
         }
     }
 
-    /// Runs several parts at the same time. Their results keep their order.
+    /// Runs several parts at the same time. The results are in the same order as `parts`.
     static func all(_ parts: [Self]) -> CentrifugoCall.Progress<[Value]> {
         var (outcomes, commands): ([Value], [Command]) = ([], [])
         for part in parts {

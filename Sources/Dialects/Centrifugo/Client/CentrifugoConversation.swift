@@ -45,14 +45,15 @@ package final class CentrifugoConversation: Dialect {
 
     package var tracksSubscriptions: Bool { true }
 
-    /// Allows Centrifugo's full frame size, because centrifuge-js puts all subscriptions into its first frame.
+    /// Accepts frames of up to 64 KiB (Centrifugo's limit) even before authentication, because centrifuge-js puts all
+    /// subscriptions into its first frame.
     package var authenticationGate: AuthenticationGate? { AuthenticationGate(key: "", allowed: [], byteLimit: 65_536) }
 
     /// The session stays unauthenticated until `connect`. Until then, the limits for unauthenticated clients apply.
     package func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal> {
         identity.upgraded(verdict)
-        // Refuse web pages from a forbidden origin here. A node without keys ignores tokens, so no token check would
-        // stop these pages later.
+        // Refuse a web page from a forbidden origin now. The token check in `connect` may not stop the page, because a
+        // node that has no keys for verifying tokens ignores all tokens.
         if case .failure(.originForbidden) = verdict, identity.settings.usesRoles { return verdict }
         return .failure(.authenticationRequired)
     }
@@ -183,7 +184,7 @@ package final class CentrifugoConversation: Dialect {
         } catch {
             outbox.fail(error, id: id)
             guard !outbox.isClosed else { return }
-            // A client whose token has expired gets a new one and reconnects.
+            // The close code `connectionExpired` makes the client fetch a new token and reconnect.
             let code: CentrifugoError.Code = error.code == .tokenExpired ? .connectionExpired : .protocolViolation
             return outbox.fail(CentrifugoError(code, error.message))
         }
@@ -250,7 +251,7 @@ package final class CentrifugoConversation: Dialect {
             outbox.reply(.field("rpc", 13, .message([.field("data", 1, .data(data))])), to: id)
         case (.rpc(let id), .requested): outbox.reply(.field("rpc", 13, .message([])), to: id)
         case (.rpc(let id), .refused(.topicUnknown(let name))):
-            // Centrifugo answers 108 if no RPC is set up.
+            // Centrifugo answers with error 108 (`notAvailable`) if no RPC is set up.
             let code: CentrifugoError.Code = identity.settings.usesRoles ? .methodNotFound : .notAvailable
             outbox.fail(CentrifugoError(code, Refusal.topicUnknown(name).sentence), id: id)
         case (.rpc(let id), _): outbox.fail(CentrifugoError(reply: reply), id: id)

@@ -40,9 +40,10 @@ struct CentrifugoOutbox {
         steps.append(.request(Request(reference: reference, command: command)))
     }
 
-    /// Makes a client's command count towards the rate limit. The broker counts only the requests that reach it, so
-    /// this method sends it a ping. No ping is needed if the command already caused a request, in the steps from index
-    /// `first` on.
+    /// Makes a client's command count towards the rate limit. The broker counts only requests that it receives. So if
+    /// the command caused no request, this method sends a ping to the broker.
+    ///
+    /// - Parameter first: the index in `steps` at which the command's steps begin.
     mutating func charge(unlessRequestedFrom first: Int) {
         if !steps[first...].contains(where: { if case .request = $0 { true } else { false } }) { request(.ping) }
     }

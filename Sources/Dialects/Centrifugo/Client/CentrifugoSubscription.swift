@@ -156,9 +156,9 @@ struct CentrifugoSubscription {
         while !holdsPublications, let record = page.messages.popLast()?.record, let message = record.message {
             page.cursor.rewind(record.partition(of: message), before: message.offset)
         }
-        // Each node numbers messages in its own order of arrival. A client that comes from another node may already
-        // have the messages that are newest on this node. So give the last recovered publication this node's newest
-        // offset. Otherwise, the client's next recovery would repeat those messages.
+        // Each node numbers messages in the order in which they arrive there. Suppose that this node's newest offset is
+        // 10, but the client has already received 9 and 10 from another node. Recovery then ends at 8. Send that last
+        // publication with the offset 10, or the client's next recovery would repeat 9 and 10.
         if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }
         setup.position = Bookmark(issuer: numbered.newest.issuer, number: offset)
         setup.recovered = page.messages

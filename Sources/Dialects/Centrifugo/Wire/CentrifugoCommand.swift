@@ -31,7 +31,8 @@ struct CentrifugoCommand {
 
     struct Connect {
         let token: String
-        /// The server-side subscriptions that the client wants, or wants to recover.
+        /// The channels that the client lists in `connect`, either to subscribe to them or to recover missed
+        /// publications.
         let subscriptions: [(channel: String, request: Subscribe)]
 
         init(_ reader: CentrifugoReader) throws(Refusal) {

@@ -48,7 +48,7 @@ enum CentrifugoFormat: UInt8 {
             }
         } else {
             parts = frame.split(separator: 0x0A, maxSplits: Self.commandLimit)
-            // A single command may contain line breaks.
+            // If the whole frame is valid JSON, it is one command that spans several lines.
             if parts.count > 1, (try? JSONView(parsing: frame)) != nil { parts = [frame[...]] }
         }
         guard (1...Self.commandLimit).contains(parts.count) else {

@@ -50,7 +50,7 @@ struct CentrifugoReader {
         guard reader.isAtEnd else { throw Self.tooManyFields }
     }
 
-    // The number 0 stands for a field that exists only in JSON.
+    // In the methods below, `number` is the field's Protobuf number. It is 0 for a field that exists only in JSON.
 
     func text(_ name: String, _ number: UInt64 = 0) throws(Refusal) -> String {
         guard let value = value(name, number) else { return "" }

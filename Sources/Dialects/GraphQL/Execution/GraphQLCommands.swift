@@ -56,7 +56,7 @@ enum GraphQLCommands {
                     presence: .observer))
         case "metricUpdated": return .followFigures
         default:
-            // `__typename` is a field of every type, but it has no events (§5.2.3.1).
+            // The client subscribed to `__typename`. Every type has this field, but it produces no events (§5.2.3.1).
             throw GraphQLError(
                 "cannot subscribe to \"\(field)\"; use messages, presence or metricUpdated",
                 code: "GRAPHQL_VALIDATION_FAILED")
@@ -136,8 +136,8 @@ extension GraphQLResolved {
         switch reply {
         case .topics(let topics, _): self = .list(topics.map { .object(.topic($0)) })
         case .topic(let description):
-            // Two kinds of field get this reply. The query `topic` needs the whole description. A field of a topic in a
-            // list needs only one value from the description.
+            // If `field` is the query `topic`, its value is the whole description. Otherwise `field` is a property of
+            // one topic in a list of topics, and its value is one part of the description.
             let object = GraphQLObject.topicDescription(description)
             guard case .value(let value) = try object.detail(field) else {
                 preconditionFailure("a description has all its fields")

@@ -4,8 +4,8 @@ import Model
 
 /// Executes a plan (GraphQL October 2021 §6) in rounds.
 ///
-/// Each round resolves the whole request from the replies received so far, and returns the commands that still need to
-/// run. When no commands remain, the response is complete.
+/// Some fields need a reply from the broker. Each round resolves as much of the request as the replies so far allow,
+/// and returns the commands that the broker still has to run. When no commands remain, the response is complete.
 ///
 /// All fields of a mutation are sent in one round. The broker runs their commands in order, so each takes effect before
 /// the next (§6.2.2).

@@ -173,7 +173,7 @@ extension GraphQLObject {
         }
     }
 
-    /// Resolves one of the fields that locate a message. Messages and receipts share these fields.
+    /// Resolves a field that describes a message's position. Both messages and publish receipts have these fields.
     private static func position(
         _ field: String, _ partition: Partition, _ offset: UInt64, _ time: HybridTime
     ) -> GraphQLResolved {

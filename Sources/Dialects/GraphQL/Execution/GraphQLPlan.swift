@@ -48,8 +48,9 @@ struct GraphQLPlan: Sendable {
     /// A key made of the document, the operation name and the variables. Plans with the same key produce the same
     /// results.
     let key: [UInt8]
-    /// The estimated memory of the plan in bytes, for the per-connection limits. It is the size of the syntax tree,
-    /// plus the size of the request or of its expanded arguments, whichever is larger.
+    /// The estimated memory of the plan in bytes, for the per-connection limits.
+    ///
+    /// It is calculated from three sizes: `syntax tree + max(request, expanded arguments)`.
     let size: Int
 
     /// The approximate size of one token in the syntax tree.

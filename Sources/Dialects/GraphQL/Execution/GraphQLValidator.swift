@@ -1,5 +1,5 @@
-/// Validates a document against the schema (GraphQL October 2021 §5). Skips the rules whose violation cannot cause
-/// errors in execution.
+/// Validates a document against the schema (GraphQL October 2021 §5). Checks only the rules that are needed to execute
+/// the document without errors.
 ///
 /// The validator walks each operation and expands fragments where they are used. The same pass also measures the depth
 /// and finds conflicting fields. The number of visited fields is limited.
@@ -182,8 +182,8 @@ struct GraphQLValidator {
         _ spread: inout Set<String>
     ) throws(GraphQLError) {
         for selection in selections {
-            // Fragments also count towards the limit. One fragment may include thousands of other fragments, and
-            // thousands of fields may use it.
+            // Fragments also count towards the limit on visited fields. One fragment may include thousands of other
+            // fragments, and thousands of fields may use it.
             visited += 1
             guard visited <= limits.complexity else {
                 throw GraphQLError(
@@ -369,7 +369,7 @@ struct GraphQLValidator {
                     try checkVariables(
                         in: member.value, as: field.type, hasDefault: field.defaultValue != nil, at: location)
                 } else if owner.name == "JSON" {
-                    // JSON accepts any value, so a variable in it may have any type.
+                    // The scalar type `JSON` accepts any value, so a variable inside such a value may have any type.
                     for name in variables(in: member.value) { try use(name, at: location) }
                 }
             }

@@ -23,8 +23,8 @@ package struct GraphQLLimits: Sendable, Equatable {
     static let listItems = 100_000
     /// The maximum number of fields and fragments in a subscription. It is low because they are visited for each event.
     static let subscriptionSelections = 100
-    /// How many times a subscription may select the same field under different aliases. Without this limit, an event
-    /// could be many times larger than its message.
+    /// How many times a subscription may select the same field under different aliases. Without this limit, a client
+    /// could make each event contain many copies of the published message.
     static let subscriptionAliases = 2
     /// The maximum total size of a connection's subscriptions.
     static let subscriptionBytes = 4 << 20

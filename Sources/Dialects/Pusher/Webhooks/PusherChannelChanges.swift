@@ -4,8 +4,8 @@ import Model
 
 /// Derives webhook events from the cluster's presence events.
 ///
-/// A departure is held back for ``grace``. If the client returns in that time, for example on another node, neither the
-/// departure nor the return is reported.
+/// When a client leaves a channel, the webhook for this departure is delayed by ``grace``. If the client returns in
+/// that time, for example on another node, neither the departure nor the return is reported.
 struct PusherChannelChanges {
     static let grace: Duration = .seconds(3)
     /// The maximum number of departures that are held back. Above it, the oldest ones are reported early.

@@ -34,8 +34,7 @@ package struct PusherWebhookEvent: Hashable, Sendable {
         isPublic = channel.kind == .public
     }
 
-    /// The event that undoes this event, such as the departure for an arrival; nil if this event is neither an arrival
-    /// nor a departure.
+    /// For an arrival, the matching departure. For a departure, the matching arrival. For all other events, nil.
     var opposite: PusherWebhookEvent? {
         var opposite = self
         switch kind {

@@ -6,7 +6,7 @@ import Model
 /// in order.
 ///
 /// Anybody can cause events in public channels. These events wait in a separate queue, so that they cannot displace the
-/// events of other channels. If both queues are long, each queue fills half of a request.
+/// events of other channels. If both queues are long, each request takes half of its bytes from each queue.
 struct PusherWebhookQueue {
     /// The maximum size of each of the two queues (for public channels and for other channels): 32 MiB, or about
     /// 100,000 events without data. Further events are dropped.
@@ -39,7 +39,7 @@ struct PusherWebhookQueue {
             return true
         }
 
-        /// Removes the oldest entries until their size reaches `size`.
+        /// Removes the oldest entries, until the removed entries total at least `size` bytes or none are left.
         mutating func removeFirst(bytes size: Int) -> [Entry] {
             var removed: [Entry] = []
             let rest = bytes - size
@@ -93,8 +93,9 @@ struct PusherWebhookQueue {
         let publicBytes = min(publicLine.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedLine.bytes))
         let signed = signedLine.removeFirst(bytes: Self.batchBytes - publicBytes)
         let entries = signed + publicLine.removeFirst(bytes: publicBytes)
-        // The retry period starts at the time of the first entry. Events of signed (non-public) channels come first, so
-        // that an old public event cannot shorten their retry period.
+        // The retry period of the whole batch is counted from the time of the first entry. Events of non-public
+        // channels come first in `entries`. Otherwise the retry period could start at an old public event, and the
+        // non-public events would be dropped too early.
         guard let first = entries.first else { return nil }
         batchCount += 1
         let events = entries.sorted { $0.number < $1.number }.map(\.event)

@@ -14,12 +14,12 @@ package struct PusherWebhooks {
     private var peers: [Origin] = []
     private var changes: PusherChannelChanges
     private var queues: [String: PusherWebhookQueue]
-    /// The events that this node keeps in case it must take over, by fingerprint. An event is removed when the node
-    /// that sends the webhooks reports it as done.
+    /// The events that another node has yet to send, by fingerprint. This node sends them if that node stops. An event
+    /// is removed when that node reports it as done (delivered or dropped).
     private var standby = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
     /// Events that another node reported as done (delivered or dropped) before this node saw them.
     private var doneEarly = RecentValues<Void>(lifetime: PusherChannelChanges.grace)
-    /// Departures of clients that this node reported only because it lost contact with their node.
+    /// The departures that this node reported only because it lost contact with the clients' node.
     ///
     /// If the cause was a network partition, the clients reappear later, and this node must report their return. No
     /// other node will do so, because the nodes on the other side of the partition never saw the clients leave.
