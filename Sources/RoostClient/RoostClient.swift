@@ -32,7 +32,8 @@ public final class RoostClient: Sendable {
 
     /// The default timeout of a publish. It is shorter than the 5 minutes during which nodes deduplicate message ids.
     public static let publishTimeout = Duration.seconds(240)
-    /// How long the client waits beyond a request's timeout, so that the node's timeout error arrives first.
+    /// The client adds this time to a request's timeout, so that the node's timeout error arrives before the client
+    /// gives up.
     private static let requestGrace = Duration.seconds(5)
     /// The maximum number of notices buffered for a reader. The oldest are dropped.
     private static let noticeLimit = 1_000
@@ -180,7 +181,7 @@ public final class RoostClient: Sendable {
     ///   - since: where to start. By default, the subscription starts with new messages.
     ///   - filters: the values that a message's fields must have. The key `EventType` matches the event's name.
     ///   - presence: whether this client becomes a member of the topic and receives presence updates.
-    ///   - timeout: how long the first subscribe may take. Default: ``Options/timeout``.
+    ///   - timeout: how long to wait until the subscription is active. Default: ``Options/timeout``.
     public func subscribe(
         _ topic: String, since: Start? = nil, filters: [String: JSONValue] = [:], presence: Bool = false,
         timeout: Duration? = nil
@@ -200,8 +201,8 @@ public final class RoostClient: Sendable {
     /// both.
     ///
     /// - Parameters:
-    ///   - acknowledges: whether messages must be acknowledged. If `false`, a message is done when it has been sent to
-    ///     a member.
+    ///   - acknowledges: whether messages must be acknowledged. If `false`, a message counts as processed as soon as
+    ///     the node has sent it to a member.
     ///   - acknowledgementTimeout: how long processing a message may take. Default: 30 seconds.
     public func consume(
         _ topic: String, group: String, acknowledges: Bool = true, acknowledgementTimeout: Duration? = nil
@@ -303,7 +304,7 @@ public final class RoostClient: Sendable {
         return Page(response)
     }
 
-    /// Returns a topic's members. This client does not become a member.
+    /// Returns the clients that are present in a topic (its members), without joining the topic.
     public func presence(in topic: String) async throws -> Presence {
         let response = try await call("presence", ["topicName": .text(topic)])
         let members = response["members"]?.elements.map { Member($0.view) } ?? []

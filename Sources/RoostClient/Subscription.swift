@@ -60,10 +60,10 @@ public final class Subscription: AsyncSequence, Sendable {
     /// The position after the last message that you have read. To resume from there later, pass it as `since`.
     public var cursor: Cursor { Cursor(inbox.cursors, of: topic) }
 
-    /// True if no messages were lost at the subscription's most recent start or resume.
+    /// True if the node still had all requested messages when the subscription started, or when it last resumed.
     public var isRecovered: Bool { inbox.isRecovered }
 
-    /// The number of messages that were lost when the subscription started or last resumed.
+    /// How many requested messages were no longer available when the subscription started, or when it last resumed.
     public var missed: Int { inbox.missed }
 
     /// Ends the subscription. Unread messages are dropped.
@@ -86,7 +86,7 @@ public final class Subscription: AsyncSequence, Sendable {
         do {
             _ = try await client.driver.call { .setPresence($0, topic: topic, state) }.value
         } catch let error as RoostError where error.code == .disconnected {
-            // The client sends the state to the next node.
+            // The client has stored the state, and sends it again after it reconnects.
         }
     }
 

@@ -15,8 +15,8 @@ package struct SubscriberID: Hashable, Comparable, Sendable {
 
 /// An action that the state machine asks its driver to take. Effects are executed in order.
 package enum Effect: Sendable {
-    /// Fetch a token, pass the input `dialing` to the machine, and open a WebSocket. Then pass `opened` with the token,
-    /// or `closed` if the attempt failed.
+    /// Connect to a node. The driver fetches a token, reports `dialing` to the machine, and opens a WebSocket. It then
+    /// reports `opened` on success, or `closed` on failure.
     case connect(NodeURL)
     /// Close the socket, and send no more inputs for it.
     case disconnect
@@ -54,8 +54,8 @@ package enum Delivery: Sendable {
 package enum CursorUpdate: Sendable {
     /// The cursor advances to these offsets, keyed by topic.
     case advanced([String: Offsets])
-    /// The cursor of a table is reset to these offsets, which may be lower than before. This happens if the new node
-    /// still lacks some row versions. The node sends those versions once it has them.
+    /// The cursor of a table is reset to these offsets. They may be lower than before if the client has reconnected to
+    /// a node that still lacks some row versions. That node sends the versions once it has them.
     case replaced(topic: String, Offsets)
     /// These partitions are removed from the cursor.
     case removed(topic: String, partitions: [String])

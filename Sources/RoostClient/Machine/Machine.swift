@@ -24,7 +24,8 @@ package struct Machine {
         case setPresence(CallID, topic: String, JSONValue)
         /// Drops a call whose task was cancelled.
         case cancel(CallID)
-        /// Sends a new token. Reconnects if the client has no session because its previous token was refused.
+        /// Sends a new token to the node. If the client is disconnected because its previous token was refused, the
+        /// client reconnects.
         case authenticate(String?)
         /// Whether the client has a token provider.
         case canRenewToken(Bool)
@@ -84,12 +85,12 @@ package struct Machine {
     private static let pingInterval = Duration.seconds(15)
     /// The reconnect delay returns to its minimum once a connection has lasted this long.
     private static let backoffResetAfter = Duration.seconds(5)
-    /// The minimum time between token renewals. Without it, a short-lived token would trigger an expiry warning as soon
-    /// as it is sent, and the client would renew in a loop.
+    /// The minimum time between token renewals. The client renews its token when the node warns that the token expires
+    /// soon. With short-lived tokens, this warning comes immediately, so the client would otherwise renew in a loop.
     private static let minRenewalInterval = Duration.seconds(5)
     /// The interval at which the client asks for the cluster's nodes.
     private static let discoveryInterval = Duration.seconds(30)
-    /// The interval at which timeouts are checked and resumes are retried.
+    /// How often the client checks for timeouts, and retries subscriptions that failed to resume.
     private static let timeoutCheckInterval = Duration.milliseconds(500)
     /// The cap on the failure count, which keeps the exponential backoff from overflowing.
     private static let maxFailures = 16
@@ -252,7 +253,7 @@ package struct Machine {
     private mutating func receive(_ text: [UInt8]) {
         // Allow more nesting than a message may have, because a history page nests each message a few levels deeper.
         guard let frame = try? JSONView(parsing: text, depthLimit: 128), let type = frame["type"]?.string else {
-            return closed(1006, "the node sent what is no frame")
+            return closed(1006, "the node sent an invalid frame")
         }
         isAwaitingPong = false
         setTimer(.checkHeartbeat, after: Self.pingInterval)
@@ -381,7 +382,7 @@ package struct Machine {
         lastFailure = ""
         timers[.connectTimeout] = nil
         setPhase(.connected)
-        // Resume subscriptions first, so that they receive the messages that are queued for publishing.
+        // Resume the subscriptions before sending the queued publishes, so that the client receives its own messages.
         let queued = context.outbox.removeQueued()
         subscriptions.connected(&context)
         context.outbox.append(queued)

@@ -2,7 +2,8 @@ import JSON
 
 /// The state that all parts of the state machine share: the time, the requests to the node, and the effects.
 struct MachineContext {
-    /// How many of its previous session ids the client remembers. It hides these sessions in member lists.
+    /// How many of its previous session ids the client remembers. After a reconnect, a topic's member list may still
+    /// contain the client's old session, and the client hides that entry.
     private static let maxPreviousSessions = 100
 
     var now = Duration.zero

@@ -100,8 +100,8 @@ package struct NodeURL: Hashable, Sendable, CustomStringConvertible {
             let scope = Scope(url.host)
             return scope == .anywhere || scope == Scope(host) ? url : nil
         }
-        // If the client connected to a private address that belongs to no member, assume that it is a load balancer.
-        // Return no URLs, so that the client keeps using it.
+        // A private address that belongs to no node is probably a load balancer. If the client is connected to such an
+        // address, return no URLs, so that the client keeps using the load balancer.
         return Scope(host) == .network && !urls.contains { $0.authority == authority } ? [] : urls
     }
 

@@ -87,7 +87,7 @@ struct Outbox {
     /// Removes and returns the next request, if one may be sent now.
     mutating func dequeue() -> Request? {
         guard let request = queued.first, inFlight.count < Self.maxInFlight else { return nil }
-        // A request that must be sent alone is the only one in flight, so it is enough to check one in-flight request.
+        // Checking the first in-flight request is enough: if a request was sent alone, no other request is in flight.
         if let other = inFlight.first?.value,
             max(other.failedAttempts, request.failedAttempts) >= Self.isolateAfterAttempts
         {

@@ -13,19 +13,20 @@ struct ServerSubscription {
     /// The encoded options of the last subscribe request, used to detect when the options change. `nil` if the client
     /// is not subscribed on the node.
     var sentOptions: [UInt8]?
-    /// Whether a resume has failed and will be retried.
+    /// Whether an attempt to resume the subscription has failed and will be retried.
     var isRetryPending = false
-    /// How many times a resume has failed at the current node.
+    /// How many attempts to resume the subscription have failed on the current node.
     var resumeAttempts = 0
     /// How many connections have dropped while a request for this subscription was in flight.
     var failedAttempts = 0
     var isEnding = false
 }
 
-/// A request on behalf of a ``ServerSubscription``: either a subscribe, or a query for the topic's newest offsets.
+/// A request that the client sends for a ``ServerSubscription``. It either subscribes, or asks for the topic's newest
+/// offsets.
 struct SubscriptionRequest {
     enum Purpose {
-        /// A subscriber's first subscribe. `isShared` is true if other subscribers may receive the same messages.
+        /// Subscribes for a new subscriber. `isShared` is true if other subscribers may receive the same messages.
         case start(SubscriberID, isShared: Bool)
         /// Gets the topic's newest offsets, for a subscriber that wants only new messages.
         case getNewestCursor(SubscriberID)

@@ -13,7 +13,7 @@ package struct SubscriptionOptions: Sendable {
     package var group: String?
     package var acknowledges = false
     package var acknowledgementTimeout: Duration?
-    /// The timeout of the first subscribe. `nil` means the client's timeout.
+    /// How long to wait until the subscription is active. `nil` means the client's timeout.
     package var timeout: Duration?
 
     package init(respond: Bool = false) { self.respond = respond }
@@ -133,8 +133,8 @@ struct Subscriber {
         if let earlier = recent[digest], time.isInDuplicateWindow(of: earlier) { return true }
         var known = copies[digest] ?? Copies(time: time)
         if !time.isInDuplicateWindow(of: known.time) { known = Copies(time: time) }
-        // If another copy is at or before the `since` cursor, the application has already received the message through
-        // an earlier subscriber.
+        // The application may have taken the `since` cursor from an earlier subscriber. If that cursor is already past
+        // another copy of this message, the application has received the message before.
         let sinceCursor = sinceCursors[event.topic] ?? [:]
         if known.cursors.contains(where: { $0.value <= sinceCursor.offset(of: $0.key) }) { return true }
         known.cursors[event.partition] = event.offset
@@ -153,14 +153,16 @@ struct Subscriber {
     }
 }
 
-/// The copies of one message that subscriptions have received.
+/// The positions at which the client has received one message. A message that was published again on another node has a
+/// copy in each node's partition.
 struct Copies {
     /// When the message was published.
     let time: Date
     var cursors: Offsets = [:]
 }
 
-/// A bounded cache with one value per recent message, keyed by ``Event/duplicateKey``. Covers only messages with an id.
+/// A bounded cache with one value per recent message, keyed by ``Event/duplicateKey``. Messages without an id from
+/// their publisher are not cached.
 struct RecentMessages<Value> {
     /// The maximum number of entries. The oldest entry is evicted first.
     private static var limit: Int { 10_000 }

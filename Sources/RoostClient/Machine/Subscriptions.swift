@@ -7,19 +7,19 @@ import JSON
 /// and `orders/+`.
 ///
 /// A node keeps only one read position per topic and connection, even if several subscriptions match the topic. When a
-/// new subscriber starts from its own cursor, the node therefore moves the position for all subscribers. To repair
-/// this, the client subscribes again from the earliest cursor of all subscribers. Each subscriber then skips the
-/// messages that it has already received.
+/// new subscriber starts from its own cursor, the node therefore moves the position for all subscribers. Other
+/// subscribers could then miss messages. To prevent this, the client subscribes again from the earliest cursor of all
+/// subscribers. Each subscriber then skips the messages that it has already received.
 struct Subscriptions {
     /// The maximum number of attempts to resume after a temporary error, for example if the node does not know the
     /// topic yet. The client tries twice per second.
     static let maxResumeAttempts = 60
-    /// Errors after which a resume is tried again.
+    /// Errors after which the client tries again to resume a subscription.
     static let transientErrors: Set<RoostError.Code> = [
         .topicNotFound, "RATE_LIMIT_EXCEEDED", "INTERNAL_ERROR", "NOT_REPLICATED", .timeout,
     ]
 
-    /// Whether a resume is waiting to be tried again.
+    /// Whether any subscription has failed to resume and is waiting for a retry.
     private(set) var hasPendingRetries = false
     private var subscribers: [SubscriberID: Subscriber] = [:]
     private var subscriptions: [String: ServerSubscription] = [:]
@@ -35,8 +35,9 @@ struct Subscriptions {
     /// Subscriptions that wait to be resumed. Subscribe requests for overlapping subscriptions are sent one at a time,
     /// because a node may process them in any order, and the last request sets the topic's read position.
     private var queuedResumes: [String] = []
-    /// Subscriptions whose read position on the node was moved for a single new subscriber. Their messages are ignored
-    /// until they resume from the earliest cursor of all subscribers.
+    /// Subscriptions whose read position on the node has moved to the start position of a new subscriber. That position
+    /// may be wrong for the other subscribers. The client therefore ignores incoming messages until it has subscribed
+    /// again from the earliest cursor of all subscribers.
     private var repositioned: Set<String> = []
 
     private var subscriptionsInOrder: [ServerSubscription] { subscriptions.values.sorted { $0.number < $1.number } }
@@ -50,7 +51,7 @@ struct Subscriptions {
         let subscription = subscriptions[topic]
         let isSubscribed = subscription != nil || paused.contains { subscribers[$0]?.topic == topic }
         if subscription?.group != nil || (subscriber.options.group != nil && isSubscribed) {
-            return RoostError(.alreadySubscribed, "A connection consumes \(topic) for one group, or follows it.")
+            return RoostError(.alreadySubscribed, "A queue group on \(topic) needs its own client.")
         }
         subscribers[id] = subscriber
         attach(id)
@@ -111,7 +112,8 @@ struct Subscriptions {
     mutating func connected(_ context: inout MachineContext) {
         repositioned = []
         queuedResumes = []
-        // Subscribers that have a cursor resume together with their subscription, so they can leave the queue.
+        // A subscriber that has a cursor needs no subscribe request of its own, because it resumes together with its
+        // subscription. Remove it from the queue.
         queuedSubscribers.removeAll { !paused.contains($0) && subscribers[$0]?.hasCursor == true }
         let known = Set(queuedSubscribers)
         for subscription in subscriptionsInOrder {
@@ -132,7 +134,7 @@ struct Subscriptions {
         for id in subscribers.keys { subscribers[id]?.isLive = false }
     }
 
-    /// Retries failed resumes. Called twice per second.
+    /// Retries the subscriptions that failed to resume. Called twice per second.
     mutating func retryResumes(_ context: inout MachineContext) {
         hasPendingRetries = false
         for subscription in subscriptionsInOrder where subscriptions[subscription.topic]?.isRetryPending == true {
@@ -288,8 +290,8 @@ struct Subscriptions {
         for id in subscriptions[topic]?.subscribers ?? [] { remove(id, error, &context) }
     }
 
-    /// Sends the queued resumes, and then starts the queued subscribers. An entry stays in its queue while an
-    /// overlapping subscription has a request in flight.
+    /// Sends the waiting subscribe requests: first those that resume a subscription, then those for new subscribers. A
+    /// request keeps waiting while another subscription that may match the same topics has a request in flight.
     private mutating func sendQueuedSubscribes(_ context: inout MachineContext) {
         guard context.isConnected else { return }
         for topic in queuedResumes where queuedResumes.contains(topic) { resume(topic, &context) }
@@ -322,8 +324,9 @@ struct Subscriptions {
         }
     }
 
-    /// Resumes the subscriptions that overlap a topic. This is needed after a subscriber has left, because its
-    /// subscribe request may have moved the read position on the node.
+    /// Resumes all subscriptions that may match the same topics as `topic`. Called after a subscriber has left. The
+    /// request that started this subscriber may have moved the read position that these subscriptions share on the
+    /// node.
     private mutating func resumeOverlapping(_ topic: String, _ context: inout MachineContext) {
         guard context.isConnected else { return }
         for each in overlapping(topic).filter(hasCursor) {
@@ -429,7 +432,7 @@ struct Subscriptions {
     }
 
     private mutating func resumeSucceeded(_ topic: String, _ data: JSONView?, _ context: inout MachineContext) {
-        if queuedResumes.contains(topic) { return }  // the position has changed since the request
+        if queuedResumes.contains(topic) { return }  // this response is outdated: another resume follows
         repositioned.remove(topic)
         subscriptions[topic]?.resumeAttempts = 0
         let cursors = cursors(data, topic)
@@ -440,8 +443,8 @@ struct Subscriptions {
                     context.deliver(id, .cursorUpdated(.replaced(topic: topic, cursor)))
                     continue
                 }
-                // The node's cursor belongs to the shared subscription, not to this subscriber. Apply only the entries
-                // that mark a partition as fully read, because those are valid for every subscriber.
+                // Several subscribers share the node's cursor, so its offsets may be wrong for this subscriber. Apply
+                // only the entries that mark a partition as fully read, because those are valid for every subscriber.
                 let complete = cursor.filter { $0.value == Offsets.complete }
                 if !complete.isEmpty { advance(id, [topic: complete], &context) }
             }
@@ -603,8 +606,8 @@ struct Subscriptions {
 
     // MARK: Presence
 
-    /// Sends this client's presence state, and requests the member list. Both are needed after each subscribe: a node
-    /// treats a new connection as a new member, and the list may have changed in the meantime.
+    /// Sends this client's presence state, and requests the member list. Both are needed each time the client
+    /// subscribes: a node treats a new connection as a new member, and the list may have changed in the meantime.
     private mutating func syncPresence(_ topic: String, _ context: inout MachineContext) {
         guard let subscription = subscriptions[topic] else { return }
         let name = JSONValue(stringLiteral: topic)
@@ -642,7 +645,7 @@ struct Subscriptions {
 extension RoostError {
     /// Creates an error from a node's response or message.
     init(_ frame: JSONView) {
-        self.init(Code(rawValue: frame["code"]?.string ?? "REFUSED"), frame["error"]?.string ?? "refused without words")
+        self.init(Code(rawValue: frame["code"]?.string ?? "REFUSED"), frame["error"]?.string ?? "No reason was given.")
     }
 }
 

@@ -13,7 +13,7 @@ actor Driver {
         let onReply: (@Sendable (JSONValue) -> Void)?
     }
 
-    /// The receivers of a subscription's events.
+    /// The destinations of everything that a subscription receives, such as messages and presence updates.
     struct Reader: Sendable {
         var inbox: Inbox?
         var presence: AsyncStream<Presence>.Continuation?
@@ -140,7 +140,8 @@ actor Driver {
 
     // MARK: The machine
 
-    /// Passes an input to the machine and executes the effects. Nested calls only enqueue their effects.
+    /// Passes an input to the machine and executes the effects. If an effect calls this method again, the inner call
+    /// only enqueues its effects, and the outer call executes them.
     func step(_ input: Machine.Input? = nil) {
         let now = Duration.nanoseconds((NIODeadline.now() - start).nanoseconds)
         pendingEffects.append(contentsOf: machine.step(at: now, input))

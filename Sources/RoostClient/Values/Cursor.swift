@@ -63,8 +63,8 @@ public struct Start: Sendable, Equatable {
 package typealias Offsets = [String: UInt64]
 
 extension Offsets {
-    /// A special offset that marks a partition as fully read. A node starts a new partition after each restart. This
-    /// offset also marks all older partitions of the same node as fully read.
+    /// A special offset that marks a partition as fully read. It also covers all older partitions of the same node. (A
+    /// node has several partitions of a topic because it starts a new one after each restart.)
     static let complete: UInt64 = 9_007_199_254_740_991
 
     /// Returns the last read offset of a partition, or 0 if there is none.
@@ -84,9 +84,9 @@ extension Offsets {
         }
     }
 
-    /// Whether a `complete` offset for `last` also applies to `partition`. It applies if the same node wrote both
-    /// partitions for the same topic generation, and `partition` is not newer than `last`. A topic gets a new
-    /// generation when it is deleted and created again.
+    /// Whether `partition` counts as fully read when the partition `last` is marked as fully read. This is the case if
+    /// the same node wrote both partitions, and `partition` is not newer than `last`. Partitions from before the topic
+    /// was deleted and created again do not count.
     private static func isCoveredBy(_ partition: String, _ last: String) -> Bool {
         if partition == last { return true }
         guard partition.dropFirst(prefixLength) == last.dropFirst(prefixLength),
@@ -96,7 +96,8 @@ extension Offsets {
             && !lastPrefix.suffix(8).lexicographicallyPrecedes(partitionPrefix.suffix(8))
     }
 
-    /// The length of the prefix of a partition name, in characters. The prefix is the node id and the epoch, in base64.
+    /// A partition name starts with this many base64 characters. They encode the node's id and its epoch, a number that
+    /// increases with each restart.
     private static let prefixLength = 22
 
     /// Decodes the node id and the epoch, 8 bytes each. The epoch increases with each restart of the node.

@@ -24,7 +24,8 @@ public struct RoostError: Error, Equatable, Sendable, CustomStringConvertible {
         public static let outboxFull: Code = "OUTBOX_FULL"
         /// The client was closed, or the subscription ended before it was active.
         public static let closed: Code = "CLOSED"
-        /// This client has already subscribed to this topic or joined one of its queue groups. Use another client.
+        /// This client already uses the topic, and a queue group cannot share a topic with another subscription of the
+        /// same client. Use another client.
         public static let alreadySubscribed: Code = "ALREADY_SUBSCRIBED"
         /// The message or an argument of the call is invalid.
         public static let invalidMessage: Code = "INVALID_MESSAGE"
