@@ -1,14 +1,13 @@
 /**
- * A model of a cluster as a client of `/live` sees it: nodes that learn of messages with a delay, connections whose
- * frames take their time, subscribes that are answered in any order. Everything that is left to chance comes from the
- * source that it is given, so that a seed repeats a run.
+ * A model of a cluster, as a client of `/live` sees it. Replication and frames are delayed, and subscribe requests are
+ * answered in any order. All randomness comes from the `random` argument, so the same seed repeats the same run.
  *
- * It follows Sources/Broker/Shard: a node sends a topic once per connection, from one position, even if several
- * subscriptions match it. A subscribe with `since` moves that position.
+ * Like the real node (Sources/Broker/Shard), the model keeps one read position per topic and connection, even if
+ * several subscriptions match the topic. A subscribe request with `since` moves that position.
  */
 import { isEqual, isWildcard, topicMatches } from "../../Sources/Clients/JavaScript/roost/subscriber.js";
 
-/** The largest frame that a node takes. */
+/** The size limit of a frame from the client, in characters. */
 const FRAME_LIMIT = 2_000;
 
 export class Cluster {
@@ -18,14 +17,14 @@ export class Cluster {
     this.generation = 0;
     this.time = 1_000;
     this.nodes = Array.from({ length: size }, (_, index) => new Node(this, index));
-    this.refusalRate = 0.05; // how many of all subscribes are refused for now
+    this.refusalRate = 0.05; // the fraction of subscribe requests that fail with a temporary error
   }
 
   create(name) {
     this.topics.set(name, { generation: (this.generation += 1), partitions: new Map() });
   }
 
-  /** Deletes and recreates a topic. Subscriptions by name end, and wildcards receive the new topic. */
+  /** Deletes and recreates a topic. Subscriptions to its exact name end. Wildcard subscriptions continue. */
   destroy(name) {
     this.create(name);
     for (const connection of this.nodes.flatMap((node) => [...node.connections])) {
@@ -35,13 +34,13 @@ export class Cluster {
     }
   }
 
-  /** What was published to a topic, in the order of the partitions. */
+  /** Returns all messages of a topic, grouped by partition. */
   messages(name) {
     return [...(this.topics.get(name)?.partitions.values() ?? [])].flat();
   }
 }
 
-/** Whether a message is what the filters of a subscription want. */
+/** Whether a message matches the filters of a subscription. */
 export function passes({ event, data }, filters = {}) {
   return Object.entries(filters).every(([key, value]) => isEqual(key === "EventType" ? event : data[key], value));
 }
@@ -51,8 +50,8 @@ class Node {
     Object.assign(this, { cluster, index, name: `node-${index}`, url: `ws://10.0.0.${index + 1}:6336/live` });
     this.isUp = true;
     this.connections = new Set();
-    this.known = new Map(); // partition → how many of its messages are here
-    this.ids = new Map(); // messageId → answer
+    this.known = new Map(); // partition → how many of its messages this node has
+    this.ids = new Map(); // message id → the response to its publish
     this.counter = 0;
   }
 
@@ -69,7 +68,7 @@ class Node {
     return { partition, offset, timestamp, ack: "accepted" };
   }
 
-  /** Learns of a few messages, and message ids, that others have. */
+  /** Copies a few messages of each partition from the other nodes, or all messages if `isAll` is true. */
   replicate(isAll = false) {
     for (const { partitions } of this.cluster.topics.values()) {
       for (const [partition, log] of partitions) {
@@ -83,7 +82,7 @@ class Node {
     }
   }
 
-  /** The newest offsets of a topic that this node knows. */
+  /** Returns the newest offset that this node has in each partition of a topic. */
   heads(topic) {
     const partitions = [...(this.cluster.topics.get(topic)?.partitions.keys() ?? [])];
     const known = partitions.map((each) => [each, this.known.get(each) ?? 0]);
@@ -96,7 +95,7 @@ class Node {
   }
 }
 
-/** One connection: `toNode` and `toClient` are frames on their way. */
+/** A client's connection to a node. `toNode` and `toClient` hold the frames in transit. */
 export class Connection {
   toNode = [];
   toClient = [];
@@ -117,14 +116,14 @@ export class Connection {
     if (!this.ended) this.toClient.push(JSON.stringify(frame));
   }
 
-  /** Earlier frames still arrive, unless the node died. */
+  /** Ends the connection. Frames in transit still reach the client, but with code 1006 some may be lost. */
   end(code, reason) {
     this.ended ??= { code, reason };
     if (code === 1006) this.toClient.length = Math.floor(this.cluster.random() * (this.toClient.length + 1));
     this.node.connections.delete(this);
   }
 
-  /** The node reads one frame. */
+  /** Makes the node process the next frame from the client. */
   receive() {
     const text = this.toNode.shift();
     if (this.ended) return;
@@ -157,7 +156,7 @@ export class Connection {
     answer(stored);
   }
 
-  /** Answers one of the subscribes, whichever was looked up first. */
+  /** Answers one of the pending subscribe requests, chosen at random. */
   answerSubscribe() {
     const [task] = this.tasks.splice(Math.floor(this.cluster.random() * this.tasks.length), 1);
     if (!task) return;
@@ -203,7 +202,7 @@ export class Connection {
     return [...this.subscriptions].filter(([filter]) => topicMatches(filter, topic)).map(([, { filters }]) => filters);
   }
 
-  /** Sends a few of the messages that are next. */
+  /** Sends the client up to `count` more messages from each partition. */
   deliver(count) {
     for (const name of this.cluster.topics.keys()) {
       if (this.selectors(name).length && !this.streams.has(name)) this.streams.set(name, { offsets: new Map() });
@@ -227,7 +226,7 @@ export class Connection {
     }
   }
 
-  /** Reports skipped messages before the next event, or after a while. */
+  /** Sends a `cursor` frame if filters have skipped messages, so that the client does not report a gap. */
   sendCursorIfSkipped(topic, stream) {
     if (!stream.hasSkipped) return;
     stream.hasSkipped = false;

@@ -1,10 +1,10 @@
 """
-A model of a cluster as a client of `/live` sees it, like model.mjs: nodes that learn of messages with a delay,
-connections whose frames take their time, subscribes that are answered in any order. All chance comes from the source
-that it is given.
+A model of a cluster, as a client of `/live` sees it. Replication and frames are delayed, and subscribe requests are
+answered in any order. All randomness comes from the `random` argument, so the same seed repeats the same run.
+model.mjs is the same model in JavaScript.
 
-It follows Sources/Broker/Shard: a node sends a topic once per connection, from one position, even if several
-subscriptions match it. A subscribe with `since` moves that position.
+Like the real node (Sources/Broker/Shard), the model keeps one read position per topic and connection, even if
+several subscriptions match the topic. A subscribe request with `since` moves that position.
 """
 
 import json
@@ -12,13 +12,13 @@ from datetime import datetime, timedelta, timezone
 
 from roost.subscriber import is_equal, is_wildcard, topic_matches
 
-# The largest frame that a node takes, in characters.
+# The size limit of a frame from the client, in characters.
 FRAME_LIMIT = 2_000
 START = datetime(2026, 1, 1, tzinfo=timezone.utc)
 
 
 def passes(message, filters):
-    """Whether a message is what the filters of a subscription want."""
+    """Whether a message matches the filters of a subscription."""
 
     def value(key):
         return message["event"] if key == "EventType" else message["data"].get(key)
@@ -33,14 +33,14 @@ class Cluster:
         self.generations = {}  # topic → how often it was created
         self.time = START
         self.nodes = [Node(self, index) for index in range(size)]
-        self.refusal_rate = 0.05  # the share of subscribes that are refused for now
+        self.refusal_rate = 0.05  # the fraction of subscribe requests that fail with a temporary error
 
     def create(self, topic):
         self.generations[topic] = self.generations.get(topic, 0) + 1
         self.logs[topic] = {}
 
     def destroy(self, topic):
-        """Replaces a topic by another of its name. Subscriptions by name end; wildcards receive the new topic."""
+        """Deletes and recreates a topic. Subscriptions to its exact name end. Wildcard subscriptions continue."""
         self.create(topic)
         for connection in [each for node in self.nodes for each in node.connections]:
             connection.cursors.pop(topic, None)
@@ -49,7 +49,7 @@ class Cluster:
                 connection.send(type="unsubscribed", topic=topic, error="gone", code="TOPIC_NOT_FOUND")
 
     def messages(self, topic):
-        """What was published to a topic, partition by partition."""
+        """Returns all messages of a topic, grouped by partition."""
         return [message for log in self.logs[topic].values() for message in log]
 
 
@@ -60,8 +60,8 @@ class Node:
         self.url = f"ws://10.0.0.{index + 1}:6336/live"
         self.is_up = True
         self.connections = []
-        self.known = {}  # partition → how many of its messages are here
-        self.positions = {}  # message id → where the message is
+        self.known = {}  # partition → how many of its messages this node has
+        self.positions = {}  # message id → the message's partition and offset
         self.counter = 0
 
     def append(self, topic, data, event, message_id=None):
@@ -79,7 +79,7 @@ class Node:
         return position
 
     def replicate(self, everything=False):
-        """Learns of a few messages that others have, or of all."""
+        """Copies a few messages of each partition from the other nodes, or all messages if `everything` is true."""
         for logs in self.cluster.logs.values():
             for partition, log in logs.items():
                 here = self.known.get(partition, 0)
@@ -90,7 +90,7 @@ class Node:
                 self.known[partition] = end
 
     def heads(self, topic):
-        """The newest offsets of a topic that this node knows."""
+        """Returns the newest offset that this node has in each partition of a topic."""
         known = {partition: self.known.get(partition, 0) for partition in self.cluster.logs[topic]}
         return {partition: offset for partition, offset in known.items() if offset}
 
@@ -101,14 +101,14 @@ class Node:
 
 
 class Connection:
-    """One connection. `to_node` and `to_client` are frames on their way."""
+    """A client's connection to a node. `to_node` and `to_client` hold the frames in transit."""
 
     def __init__(self, node):
         self.node, self.cluster = node, node.cluster
         self.to_node, self.to_client = [], []
         self.subscriptions = {}  # filter → attributes
-        self.cursors = {}  # topic → {partition: offset}, what was sent
-        self.skipped = set()  # topics with skipped messages that are not reported yet
+        self.cursors = {}  # topic → {partition: the last offset that was sent or skipped}
+        self.skipped = set()  # topics in which filters have skipped messages since the last `cursor` frame
         self.tasks = []
         self.ended = None
         node.connections.append(self)
@@ -121,7 +121,7 @@ class Connection:
             self.to_client.append(json.dumps(frame))
 
     def end(self, code, reason):
-        """Ends the connection. Earlier frames still arrive, unless the node died."""
+        """Ends the connection. Frames in transit still reach the client, but with code 1006 some may be lost."""
         if self.ended:
             return
         self.ended = code, reason
@@ -130,7 +130,7 @@ class Connection:
         self.node.connections.remove(self)
 
     def receive(self):
-        """The node reads one frame."""
+        """Makes the node process the next frame from the client."""
         text = self.to_node.pop(0)
         if self.ended:
             return None
@@ -169,7 +169,7 @@ class Connection:
         return refuse("PERMISSION_DENIED")
 
     def answer_subscribe(self):
-        """Answers one of the subscribes, whichever was looked up first."""
+        """Answers one of the pending subscribe requests, chosen at random."""
         random = self.cluster.random
         topic_filter, attributes, answer, refuse = self.tasks.pop(random.randrange(len(self.tasks)))
         if random.random() < self.cluster.refusal_rate:
@@ -188,7 +188,7 @@ class Connection:
         return answer({"topic": topic_filter, "cursor": cursor, "recovered": True, "missed": 0})
 
     def start(self, topic, since, is_wild):
-        """The position from which a topic is sent."""
+        """Converts `since` to the offsets after which delivery of a topic starts."""
         if since == "beginning":
             return {}
         if "last" not in since:
@@ -205,7 +205,7 @@ class Connection:
         return [each.get("filters") or {} for name, each in self.subscriptions.items() if topic_matches(name, topic)]
 
     def deliver(self, count):
-        """Sends a few of the next messages of each partition."""
+        """Sends the client up to `count` more messages from each partition."""
         for topic, logs in self.cluster.logs.items():
             selectors = self.selectors(topic)
             if not selectors:
@@ -224,7 +224,7 @@ class Connection:
                     offsets[partition] = message["offset"]
 
     def send_cursor_if_skipped(self, topic):
-        """Reports skipped messages before the next event, or after a while."""
+        """Sends a `cursor` frame if filters have skipped messages, so that the client does not report a gap."""
         if topic in self.skipped:
             self.skipped.remove(topic)
             self.send(type="cursor", topic=topic, cursor=self.cursors[topic])

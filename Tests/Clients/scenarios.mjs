@@ -1,19 +1,25 @@
 /**
- * Plays scenarios.json to the client's state machine. The file names no part of this client, so that one in another
- * language can play it as well.
+ * Runs the scenarios in scenarios.json against the state machine of the JavaScript client. The file does not depend on
+ * a programming language, so the other clients run it too.
  *
- * A scenario has `options` of the client and `steps`. A step has one input, and in `expect` all that follows from it,
- * in order: `connect`, `send`, `renewToken`, `completeCall`, `deliver` and `error`. `at` sets the time in milliseconds.
- * An expected object may leave out members. A placeholder such as `$id` matches any value at its first use, and stands
- * for that value afterwards. Random numbers are always 0.5. The input `dialing` follows each `connect` at once.
+ * A scenario has the client's `options` and a list of `steps`. Each step has at most one input from the table below.
+ * Its field `at` sets the time in milliseconds. Its field `expect` lists all effects that the step must cause, in
+ * order. The possible effects are `connect`, `send`, `renewToken`, `completeCall`, `deliver` and `error`.
  *
- * | input | is |
+ * An expected object may omit fields. A placeholder such as `$id` matches any value at its first use, and stands for
+ * that value afterwards. Random numbers are always 0.5. After each `connect`, the machine gets the input `dialing`
+ * automatically.
+ *
+ * | input | meaning |
  * |---|---|
- * | `opened`: token | the socket is open; null for no token |
- * | `received`: frame; `closed`: [code, reason] | what the node does |
- * | `subscribe`: name, `topic`, `options`; `unsubscribe`: name | calls; `completeCall` and `deliver` use the name |
- * | `request`: name, `method`, `attributes`, `options` | any other call |
- * | `authenticate`: token; `close` | calls |
+ * | `opened`: token | the socket has opened. The token is null if the client has none |
+ * | `received`: frame | the node has sent a frame |
+ * | `closed`: [code, reason] | the connection has ended |
+ * | `subscribe`: name, `topic`, `options` | the application subscribes. Expected effects refer to the name |
+ * | `unsubscribe`: name | the application ends the subscription with this name |
+ * | `request`: name, `method`, `attributes`, `options` | the application calls any other method of the protocol |
+ * | `authenticate`: token | the application sets a new token |
+ * | `close` | the application closes the client |
  *
  *     node Tests/Clients/scenarios.mjs [part of a name]
  */
@@ -57,7 +63,7 @@ class Player {
     return ["subscribe", step.subscribe, subscriber];
   }
 
-  /** An effect as the file writes it, or nothing where it does not. */
+  /** Converts an effect to the format of scenarios.json. Omits effects that scenarios do not check. */
   described([name, ...values]) {
     const nameOf = (subscriber) => [...this.calls].find(([, each]) => each === subscriber)[0];
     switch (name) {
@@ -72,7 +78,7 @@ class Player {
     }
   }
 
-  /** With what was found for `$names`. */
+  /** Replaces each placeholder, such as `$id`, with the value that it has matched earlier. */
   resolved(value) {
     if (typeof value === "string" && this.bound.has(value)) return this.bound.get(value);
     if (value === null || typeof value !== "object") return value;

@@ -1,6 +1,6 @@
 """
-Plays scenarios.json to the state machine of the Python client. scenarios.mjs describes the file and does the same for
-the JavaScript one.
+Runs the scenarios in scenarios.json against the state machine of the Python client. scenarios.mjs does the same for
+the JavaScript client, and describes the file's format.
 
     python Tests/Clients/scenarios.py [part of a name]
 """
@@ -20,13 +20,13 @@ SCENARIOS = json.loads(Path(__file__).with_name("scenarios.json").read_text())
 
 
 def in_python(options):
-    """Options with Python's names, and times in seconds."""
+    """Converts option names to snake case, and the timeout from milliseconds to seconds."""
     named = {re.sub("[A-Z]", lambda letter: f"_{letter[0].lower()}", key): value for key, value in options.items()}
     return {key: value / 1_000 if key == "timeout" else value for key, value in named.items()}
 
 
 class Player:
-    """Plays the steps of one scenario, and compares what follows."""
+    """Runs the steps of one scenario, and compares their effects with the expected effects."""
 
     def __init__(self, options):
         self.machine = Machine(random=lambda: 0.5, **{"discover": False, **in_python(options)})
@@ -68,7 +68,7 @@ class Player:
         return ()
 
     def described(self, effect):
-        """An effect as the file writes it, or nothing where it does not."""
+        """Converts an effect to the format of scenarios.json. Omits effects that scenarios do not check."""
         if isinstance(effect, effects.Connect):
             yield {"connect": effect.url}
         elif isinstance(effect, effects.Send):
@@ -85,7 +85,7 @@ class Player:
             yield {"error": effect.value.code}
 
     def resolved(self, value):
-        """A value with what was found for its `$names`."""
+        """Replaces each placeholder, such as `$id`, with the value that it has matched earlier."""
         if isinstance(value, dict):
             return {key: self.resolved(each) for key, each in value.items()}
         if isinstance(value, list):

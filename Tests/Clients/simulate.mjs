@@ -1,6 +1,7 @@
 /**
- * Runs the client's state machine against the model of a cluster: random calls, random delays, random trouble, a seed
- * for each run. Then everything heals, and what the callers were promised is compared with what they got.
+ * Tests the state machine of the JavaScript client against a model of a cluster. Each run uses its own seed to make
+ * random calls, with random delays and faults. The run then repairs all faults, and checks that every call has
+ * completed and that every subscription has received the right messages.
  *
  *     node Tests/Clients/simulate.mjs [seeds] [first seed]
  */
@@ -9,9 +10,9 @@ import { createMachine } from "../../Sources/Clients/JavaScript/roost/machine.js
 import { Cluster, Connection, passes } from "./model.mjs";
 
 const STEPS = 400;
-/** How many of its last inputs and effects a failed run prints. */
+/** When a run fails, it prints this many of its last inputs and effects. */
 const TRACE = Number(process.env.TRACE ?? 0);
-/** A run that does not come to rest within so many rounds sends something for ever. */
+/** If the client is not idle after this many rounds, it is probably in an endless loop, and the run fails. */
 const REST_LIMIT = 20_000;
 const TOPICS = ["a", "b", "x/1", "x/2"];
 const FILTERS = ["a", "a", "b", "x/1", "x/2", "x/+", "x/#", "#"];
@@ -32,7 +33,7 @@ class Run {
   connection = null;
   calls = []; // {kind, outcome, …}
   subscribers = []; // {subscriber, got, gaps, …}
-  ended = []; // those of them that others will continue
+  ended = []; // ended subscriptions whose cursors new subscriptions will resume from
   errors = [];
   counter = 0;
   trace = [];
@@ -85,7 +86,7 @@ class Run {
   completeCall(call, error, value) {
     if (call.outcome) throw new Error(`completed twice: ${call.kind}`);
     call.outcome = { error, value };
-    // What is published from now on has to come.
+    // The subscription must receive every message that is published from now on.
     if (call.kind === "subscribe" && !error) call.from ??= this.counter;
   }
 
@@ -119,7 +120,7 @@ class Run {
     this.step("subscribe", call, subscriber);
   }
 
-  /** Subscribes again with the cursor of a subscription that has ended. Together they get what one would have got. */
+  /** Resumes from an ended subscription's cursor. No message may be lost or repeated at the handover. */
   continueFrom({ subscriber: { topic, cursor }, call: { from }, events, gaps, since, filters }) {
     const subscriber = new Subscriber(topic, { since: cursor, filters, onEvent: true, onEnd: true });
     const call = { kind: "subscribe", from };
@@ -135,7 +136,7 @@ class Run {
     const call = { kind: "unsubscribe" };
     this.calls.push(call);
     this.step("unsubscribe", call, record.subscriber);
-    // As a component that is mounted again, soon or at once.
+    // Sometimes subscribe again, at once or later, as a UI component does when it is remounted.
     const roll = this.random();
     if (roll < 0.3) this.subscribe();
     else if (roll < 0.6 && record.subscriber.hasCursor) this.ended.push(record);
@@ -155,7 +156,7 @@ class Run {
     this.step("request", call, "publish", attributes, { timeout: 240_000 });
   }
 
-  /** Another client's message, which comes from any node, or from two if the client did not get the first answer. */
+  /** Publishes as another client, on a random node. Sometimes repeats the message on a second node, as a retry. */
   publishElsewhere() {
     const number = (this.counter += 1);
     const data = { number, colour: this.one(["red", "blue"]) };
@@ -167,9 +168,9 @@ class Run {
     if (second !== first && this.random() < 0.3) second.append(topic, message);
   }
 
-  // The world
+  // The network and the nodes
 
-  /** One thing happens somewhere between client and nodes. Returns whether anything could. */
+  /** Performs one random network or node event, such as delivering a frame. Returns false if none is possible. */
   move() {
     const { connection } = this;
     if (this.failed) {
@@ -280,7 +281,7 @@ class Run {
     }
   }
 
-  /** What this client published to one topic by way of one node stands there in the order of the calls. */
+  /** Checks that each partition stores this client's messages in the order of the `publish` calls. */
   verifyOrder() {
     const own = new Set(this.calls.filter((each) => each.kind === "publish").map((each) => each.number));
     for (const topic of TOPICS) {

@@ -1,6 +1,7 @@
 """
-Runs the state machine of the Python client against the model of a cluster: random calls, random delays, random trouble,
-a seed for each run. Then everything heals, and what the callers were promised is compared with what they got.
+Tests the state machine of the Python client against a model of a cluster. Each run uses its own seed to make
+random calls, with random delays and faults. The run then repairs all faults, and checks that every call has
+completed and that every subscription has received the right messages.
 
     python Tests/Clients/simulate.py [seeds] [first seed]
 """
@@ -19,25 +20,25 @@ from roost.machine import Machine  # noqa: E402
 from roost.subscriber import Options, Subscriber, is_wildcard, topic_matches  # noqa: E402
 
 STEPS = 400
-# How many of its last inputs and effects a failed run prints.
+# When a run fails, it prints this many of its last inputs and effects.
 TRACE = int(os.environ.get("TRACE", 0))
-# A run that does not come to rest within so many rounds sends something for ever.
+# If the client is not idle after this many rounds, it is probably in an endless loop, and the run fails.
 REST_LIMIT = 20_000
 TOPICS = ["a", "b", "x/1", "x/2"]
 FILTERS = ["a", "a", "b", "x/1", "x/2", "x/+", "x/#", "#"]
 
 
 class Call:
-    """One call, and how it ended: `outcome` is (error, value)."""
+    """A call to the client. When the call completes, `outcome` is (error, value)."""
 
     def __init__(self, kind, number=0, is_huge=False):
         self.kind, self.number, self.is_huge = kind, number, is_huge
         self.outcome = None
-        self.start = None  # of a subscribe: the newest message when it returned
+        self.start = None  # for `subscribe`: the number of the newest message at the time the call returned
 
 
 class Reader:
-    """A subscription and what its owner has got."""
+    """A subscription, and the events and gaps that it has received."""
 
     def __init__(self, subscriber, call, since):
         self.subscriber, self.call, self.since = subscriber, call, since
@@ -60,7 +61,7 @@ class Run:
         self.connection = None
         self.is_new = self.has_failed = False
         self.calls, self.readers, self.trace = [], [], []
-        self.ended = []  # readers that others will continue
+        self.ended = []  # ended subscriptions whose cursors new subscriptions will resume from
         self.counter = 0
 
     def step(self, handler=None, *values):
@@ -97,7 +98,7 @@ class Run:
         assert not call.outcome, f"{call.kind} completed twice"
         call.outcome = error, value
         if call.start is None:
-            call.start = self.counter  # what is published from now on has to come
+            call.start = self.counter  # the subscription must receive all later messages
 
     def deliver(self, subscriber, kind, value):
         reader = next(each for each in self.readers if each.subscriber is subscriber)
@@ -120,7 +121,7 @@ class Run:
         self.add(Reader(Subscriber(self.random.choice(FILTERS), options), Call("subscribe"), since))
 
     def continue_from(self, ended):
-        """Resubscribes from the cursor of an ended subscription. Together, the two must receive each message once."""
+        """Resumes from an ended subscription's cursor. No message may be lost or repeated at the handover."""
         subscriber = ended.subscriber
         cursors = {topic: dict(offsets) for topic, offsets in subscriber.cursors.items()}
         cursor = cursors if is_wildcard(subscriber.topic) else cursors.get(subscriber.topic, {})
@@ -143,7 +144,7 @@ class Run:
         reader.is_ended = True
         self.calls.append(call)
         self.step(self.machine.unsubscribe, call, reader.subscriber)
-        # As a component that is mounted again, soon or at once.
+        # Sometimes subscribe again, at once or later, as a UI component does when it is remounted.
         roll = self.random.random()
         if roll < 0.3:
             self.subscribe()
@@ -153,7 +154,7 @@ class Run:
             self.continue_from(self.ended.pop(0))
 
     def toggle_pause(self):
-        """A reader falls behind, or has caught up."""
+        """Pauses or unpauses a random subscription, to simulate a slow reader."""
         readers = [each.subscriber for each in self.readers if not each.is_ended and each.subscriber.has_cursor]
         if readers:
             subscriber = self.random.choice(readers)
@@ -178,16 +179,16 @@ class Run:
         self.step(publish)
 
     def publish_elsewhere(self):
-        """Another client publishes, at any node, or at two if it did not get the first answer."""
+        """Publishes as another client, on a random node. Sometimes repeats the message on a second node, as a retry."""
         message, (first, second) = self.message(), self.random.sample(self.cluster.nodes, 2)
         first.append(*message, f"m{self.counter}")
         if self.random.random() < 0.2:
             second.append(*message, f"m{self.counter}")
 
-    # The world
+    # The network and the nodes
 
     def move(self):
-        """One thing happens somewhere between client and nodes. Returns whether anything could."""
+        """Performs one random network or node event, such as delivering a frame. Returns false if none is possible."""
         connection = self.connection
         if self.has_failed:
             self.has_failed = False
@@ -302,7 +303,7 @@ class Run:
             offsets[event["partition"]] = event["offset"]
 
     def verify_order(self):
-        """What this client published to one topic by way of one node is there in the order of the calls."""
+        """Checks that each partition stores this client's messages in the order of the `publish` calls."""
         own = {call.number for call in self.calls if call.kind == "publish"}
         for logs in self.cluster.logs.values():
             for log in logs.values():
