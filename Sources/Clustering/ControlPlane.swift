@@ -27,7 +27,7 @@ package struct ControlPlane {
 
     /// How long the connection to a removed member stays open after the removal is synced. This gives the
     /// acknowledgement of the removal time to reach that member.
-    private static let farewell: Duration = .milliseconds(250)
+    private static let removalGracePeriod: Duration = .milliseconds(250)
 
     package init(membership: Membership, replication: Replication) {
         self.membership = membership
@@ -135,7 +135,7 @@ package struct ControlPlane {
         switch input {
         case .join(let seeds): membership.join(seeds, at: now, into: &membershipEffects)
         case .met(let node, let boot, let hostPort):
-            membership.greeted(node, boot: boot, at: hostPort, at: now, into: &membershipEffects)
+            membership.helloAnswered(node, boot: boot, at: hostPort, at: now, into: &membershipEffects)
         case .packet(let packet, let node, let hostPort):
             membership.receive(packet[...], from: node, at: hostPort, at: now, into: &membershipEffects)
         case .opened(let node, let boot, let version):
@@ -149,7 +149,7 @@ package struct ControlPlane {
             replication.synced(through: sequence, in: &turn)
             if let departure = unsyncedDeparture, departure <= sequence {
                 unsyncedDeparture = nil
-                departuresAt = now + Self.farewell
+                departuresAt = now + Self.removalGracePeriod
             }
         case .chunk(let chunk, let purpose):
             replication.chunk(chunk, for: purpose, in: &turn)

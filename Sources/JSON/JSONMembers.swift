@@ -3,21 +3,21 @@
 /// The text is read once, and the normalized form of a value is computed at most once.
 package struct JSONMembers: Sendable {
     private let values: [ArraySlice<UInt8>: JSONView]
-    private var meanings: [ArraySlice<UInt8>: [UInt8]] = [:]
+    private var canonicalForms: [ArraySlice<UInt8>: [UInt8]] = [:]
 
     /// Reads the members of an object. Other JSON types have no members. If a key occurs twice, the first value wins.
     package init(of view: JSONView) {
         values = Dictionary(view.rawMembers().map { ($0.key, $0.value) }) { first, _ in first }
     }
 
-    /// Returns the ``JSONView/meaning`` of the value under a key. Keys are compared by code points.
-    package mutating func meaning(of key: [UInt8]) -> [UInt8]? {
+    /// Returns the ``JSONView/canonicalForm`` of the value under a key. Keys are compared by code points.
+    package mutating func canonicalForm(of key: [UInt8]) -> [UInt8]? {
         let key = key[...]
-        if let known = meanings[key] { return known }
+        if let known = canonicalForms[key] { return known }
         guard let value = values[key] else { return nil }
-        let meaning = value.meaning
-        meanings[key] = meaning
-        return meaning
+        let canonicalForm = value.canonicalForm
+        canonicalForms[key] = canonicalForm
+        return canonicalForm
     }
 }
 
@@ -26,7 +26,7 @@ extension JSONView {
     /// ``structurallyEquals(_:)`` is true.
     ///
     /// Only for comparisons within one process: the format may change.
-    package var meaning: [UInt8] {
+    package var canonicalForm: [UInt8] {
         var bytes: [UInt8] = []
         bytes.reserveCapacity(range.count + 8)
         appendMeaning(to: &bytes)
@@ -37,7 +37,7 @@ extension JSONView {
         switch kind {
         case .null: bytes.append(ASCII.n)
         case .bool: bytes.append(bool == true ? ASCII.t : ASCII.f)
-        case .number: Self.append(DecimalNumber(self.bytes).meaning[...], as: 1, to: &bytes)
+        case .number: Self.append(DecimalNumber(self.bytes).canonicalForm[...], as: 1, to: &bytes)
         case .string: Self.append(stringBytes ?? [], as: 2, to: &bytes)
         case .array:
             let elements = elements()

@@ -37,7 +37,7 @@ struct DecimalNumber: Equatable {
     private var digits: [UInt8] = []
     private var exponent = 0
     /// The number as written, if its exponent has more than 18 digits. Such numbers are not normalized.
-    private var beyondComputing: [UInt8]?
+    private var unnormalizedText: [UInt8]?
 
     /// Parses a validated number.
     init(_ text: ArraySlice<UInt8>) {
@@ -59,7 +59,7 @@ struct DecimalNumber: Equatable {
         }
         let written = text[mantissa.endIndex...].dropFirst()
         guard let power = Self.exponent(written) else {
-            beyondComputing = Array(text)
+            unnormalizedText = Array(text)
             return
         }
         exponent = power - fractionCount
@@ -70,7 +70,7 @@ struct DecimalNumber: Equatable {
     }
 
     /// The number in normalized form. Equal numbers produce the same bytes.
-    var meaning: [UInt8] { beyondComputing ?? Array("\(isNegative ? "-" : "")\(exponent)*".utf8) + digits }
+    var canonicalForm: [UInt8] { unnormalizedText ?? Array("\(isNegative ? "-" : "")\(exponent)*".utf8) + digits }
 
     private static func exponent(_ written: ArraySlice<UInt8>) -> Int? {
         let isNegative = written.first == ASCII.minus

@@ -87,7 +87,7 @@ struct PusherWebhookTests {
                 guard case .post(let request) = effect else { continue }
                 let events = try JSONView(parsing: request.body)["events"]?.elements() ?? []
                 if isUp { outcome += events.compactMap { $0["name"]?.string } }
-                webhooks.finish(request.app, isAccepted: isUp, at: now, into: &effects)
+                webhooks.completeRequest(request.app, isAccepted: isUp, at: now, into: &effects)
             }
         }
         for step in steps {

@@ -107,7 +107,7 @@ struct ViewTests {
     func equal(left: String, right: String) throws {
         #expect(try json(left).structurallyEquals(json(right)))
         #expect(try json(right).structurallyEquals(json(left)))
-        #expect(try json(left).meaning == json(right).meaning)
+        #expect(try json(left).canonicalForm == json(right).canonicalForm)
     }
 
     @Test(
@@ -124,6 +124,6 @@ struct ViewTests {
     func different(left: String, right: String) throws {
         #expect(try !json(left).structurallyEquals(json(right)))
         #expect(try !json(right).structurallyEquals(json(left)))
-        #expect(try json(left).meaning != json(right).meaning)
+        #expect(try json(left).canonicalForm != json(right).canonicalForm)
     }
 }

@@ -12,10 +12,10 @@ struct Selector: Hashable {
     /// Computed once, because thousands of subscriptions can share a selector.
     private let hash: Int
 
-    /// A condition for a top-level key of the message. `meaning` is the expected value in normalized form.
+    /// A condition for a top-level key of the message. `canonicalForm` is the expected value in normalized form.
     private struct Field: Hashable {
         let key: [UInt8]
-        let meaning: [UInt8]
+        let canonicalForm: [UInt8]
     }
 
     /// The approximate memory use of a condition in addition to its text, in bytes.
@@ -31,7 +31,7 @@ struct Selector: Hashable {
         let headersSize = headers.reduce(0) { $0 + $1.size }
         size =
             (events ?? []).reduce(headersSize) { $0 + Self.overhead + $1.utf8.count }
-            + fields.reduce(0) { $0 + Self.overhead + $1.key.count + $1.meaning.count }
+            + fields.reduce(0) { $0 + Self.overhead + $1.key.count + $1.canonicalForm.count }
         var hasher = Hasher()
         hasher.combine(events)
         hasher.combine(fields)
@@ -56,7 +56,7 @@ struct Selector: Hashable {
             case .headers(let condition): headers.append(condition)
             case .field(let key, let text):
                 do throws(JSONError) {
-                    fields.append(Field(key: Array(key.utf8), meaning: try JSONView(parsing: text).meaning))
+                    fields.append(Field(key: Array(key.utf8), canonicalForm: try JSONView(parsing: text).canonicalForm))
                 } catch {
                     throw .invalidMessage("the filter on \"\(key)\" is not valid JSON: \(error.description)")
                 }
@@ -85,7 +85,7 @@ struct Selector: Hashable {
     func passes(_ message: Message, _ content: inout JSONMembers?) -> Bool {
         if let events, !events.contains(message.event) { return false }
         guard headers.allSatisfy({ $0.matches(message) }) else { return false }
-        return fields.allSatisfy { content?.meaning(of: $0.key) == $0.meaning }
+        return fields.allSatisfy { content?.canonicalForm(of: $0.key) == $0.canonicalForm }
     }
 
     func hash(into hasher: inout Hasher) { hasher.combine(hash) }

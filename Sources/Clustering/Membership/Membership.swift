@@ -71,7 +71,7 @@ package struct Membership: Sendable {
 
     /// Called when a session with a peer's process is established. If the process was not known to be alive, the two
     /// nodes exchange member lists.
-    package mutating func greeted(
+    package mutating func helloAnswered(
         _ node: NodeID, boot: Boot, at hostPort: HostPort, at now: MonotonicTime, into effects: inout [MembershipEffect]
     ) {
         guard !hasEnded else { return }

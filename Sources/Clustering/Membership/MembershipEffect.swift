@@ -6,8 +6,8 @@ package enum MembershipEffect: Equatable, Sendable {
     /// not forged. If there is no session with this process, send a hello to the address first. In that case, the
     /// caller may drop the packet.
     case send([UInt8], to: NodeID, boot: Boot, at: HostPort)
-    /// Send one hello to the address. When it is answered, call ``Membership/greeted(_:boot:at:at:into:)``, even if
-    /// there was a session before.
+    /// Send one hello to the address. When it is answered, call ``Membership/helloAnswered(_:boot:at:at:into:)``, even
+    /// if there was a session before.
     case greet(HostPort)
     /// A new member was discovered (`from` is nil), or a member's state or process has changed.
     case changed(Member, from: MemberState?)

@@ -141,7 +141,7 @@ extension Replication {
             }
         case .interest(let base, let version, let added, let removed):
             applyInterest(base: base, version: version, added: added, removed: removed, on: index, ledger: turn.ledger)
-        case .interestTaken(let version, let highWatermarks):
+        case .interestConfirmed(let version, let highWatermarks):
             applyHighWatermarks(highWatermarks, on: index, in: &turn)
             lanes[index].told.confirmed(interest: version)
             interests.confirmed(version, by: peer)
@@ -235,7 +235,7 @@ extension Replication {
         let marks = lanes[index].interest.unwanted(ledger.highWatermarks(matching: added))
         lanes[index].interest.apply(base: base, version: version, added: added, removed: removed)
         guard lanes[index].interest.version == version else { return }
-        let answer: [LaneItem] = LaneItem.interestTaken(version: version, highWatermarks: marks)
+        let answer: [LaneItem] = LaneItem.interestConfirmed(version: version, highWatermarks: marks)
         lanes[index].append(answer)
     }
 }

@@ -47,7 +47,7 @@ extension Replication {
     /// backoff. After a network partition of one minute, it could stay idle for about another minute.
     mutating func reconnect(_ index: LaneIndex, in turn: inout ReplicationTurn) {
         lanes[index].reconnected(at: turn.now)
-        turn.effects.append(.cycle(lanes[index].peer))
+        turn.effects.append(.reconnect(lanes[index].peer))
     }
 
     /// Sends frames to a peer while its window has room.
@@ -184,7 +184,7 @@ extension Replication {
             guard let index = index(of: peer, boot),
                 lanes[index].push.prepare(
                     chunk, snapshot: { Self.snapshot(of: turn.ledger.registry) }, tail: tail,
-                    pause: settings.heldUpPause, at: turn.now)
+                    pause: settings.damagedReadRetryDelay, at: turn.now)
             else { break }
             if chunk.needsSnapshot { counters.snapshotsSent += 1 }
         case .pull(let peer, let boot, let origin):

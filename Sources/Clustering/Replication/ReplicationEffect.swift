@@ -24,7 +24,7 @@ package enum ReplicationEffect: Sendable {
     /// for it.
     case peerMessageReturned(Envelope)
     /// Open a new connection to the peer, because the old connection has been silent for too long.
-    case cycle(NodeID)
+    case reconnect(NodeID)
     /// A living member has exchanged no frames with this node for a long time. Most likely the TCP port for replication
     /// is blocked on one of the two nodes. Reported once per outage.
     case laneDown(NodeID)

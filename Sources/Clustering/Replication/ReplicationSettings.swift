@@ -90,7 +90,7 @@ package struct ReplicationSettings: Sendable {
     /// How long to wait for unreachable peers before readers are told that records are lost.
     package var repairReportDelay: Duration = .seconds(10)
     /// How long to wait before damaged records are read from the log again.
-    package var heldUpPause: Duration = .milliseconds(250)
+    package var damagedReadRetryDelay: Duration = .milliseconds(250)
 
     package init() {}
 }

@@ -8,14 +8,14 @@ import Model
 /// history keeps only one message.
 ///
 /// When a node takes over a schedule, the previous node may have crashed and missed some firings. So the new node also
-/// runs past firings, if they are at most ``makeUp`` late. Older firings are skipped.
+/// runs past firings, if they are at most ``misfireWindow`` late. Older firings are skipped.
 ///
 /// A firing can become due while the schedule's previous firing is still running. The new firing is then postponed if
 /// it publishes a message, and skipped if it runs a query. This keeps slow queries from piling up.
 package struct Scheduler {
     /// How late a firing may be: 30 s. This is well above the time to detect a crash, and well below the deduplication
     /// window.
-    package static let makeUp: Duration = .seconds(30)
+    package static let misfireWindow: Duration = .seconds(30)
 
     private let own: NodeID
     /// For each schedule that this node is responsible for, a point in time. All firings up to that time have been
@@ -51,12 +51,12 @@ package struct Scheduler {
         var firings: [Firing] = []
         var next: [String: WallTime] = [:]
         for schedule in schedules where Self.order(of: schedule.id, living).first == own {
-            let earliest = now - Self.makeUp
+            let earliest = now - Self.misfireWindow
             // If the clock was set back a long way, the stored time is in the future. Ignore the stored time.
             // Otherwise, the schedule would not fire until the clock reaches that time.
-            let last = considered[schedule.id].flatMap { $0 > now + Self.makeUp ? nil : $0 } ?? earliest
+            let last = considered[schedule.id].flatMap { $0 > now + Self.misfireWindow ? nil : $0 } ?? earliest
             guard !running.contains(schedule.id) else {
-                next[schedule.id] = schedule.action.isMadeUpFor ? last : max(now, last)
+                next[schedule.id] = schedule.action.isRetried ? last : max(now, last)
                 continue
             }
             next[schedule.id] = max(now, last)
@@ -95,7 +95,7 @@ package struct Scheduler {
 extension Schedule.Action {
     /// Whether a firing that cannot run on time runs later instead of being skipped. This applies after a temporary
     /// failure, and while the schedule's previous firing is still running.
-    package var isMadeUpFor: Bool {
+    package var isRetried: Bool {
         switch self {
         case .publish: true
         case .query: false

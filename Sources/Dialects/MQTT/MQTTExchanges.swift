@@ -53,7 +53,7 @@ struct MQTTExchanges {
     }
 
     /// Registers a PUBLISH. Returns the id under which to publish the message; nil if it is a known duplicate.
-    mutating func begin(_ id: UInt16, limit: Int) throws(MQTTFailure) -> String? {
+    mutating func register(_ id: UInt16, limit: Int) throws(MQTTFailure) -> String? {
         let known = open[id]
         if let known, known.stage != .interrupted { return nil }
         if known == nil {

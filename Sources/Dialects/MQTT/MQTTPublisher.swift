@@ -70,7 +70,7 @@ struct MQTTPublisher {
         if packet.qos == .exactlyOnce {
             let capacity = saves == nil ? Int(UInt16.max) : MQTTExchanges.storedLimit
             let limit = turn.encoder.version == .v5 ? Self.receiveMaximum : capacity
-            messageID = try exchanges.begin(packet.id, limit: limit)
+            messageID = try exchanges.register(packet.id, limit: limit)
             let repeated = messageID == nil ? turn.encoder.acknowledgement(.pubrec, id: packet.id) : nil
             answers.append(Answer(kind: .pubrec, id: packet.id, packet: repeated))
             if messageID == nil { return sendAnswers(&turn) }
@@ -132,7 +132,7 @@ struct MQTTPublisher {
 
     /// Called when the connection ends. QoS 2 messages that are still queued are dropped: the client will send them
     /// again.
-    mutating func finish(_ turn: inout MQTTTurn) {
+    mutating func connectionEnded(_ turn: inout MQTTTurn) {
         for entry in held where entry.save == 0 { Self.perform(entry.action, &turn) }
         (held, heldBytes) = ([], 0)
         if let saves, saves.needed > saves.started { turn.request(.consumer(.setState(exchanges.stored))) }

@@ -105,7 +105,7 @@ struct MQTTSession {
     /// Releases the consumer (the stored session) without waiting for the socket to close, so that the will is
     /// published on time.
     mutating func close(expiry: Duration? = nil, keepsWill: Bool, _ turn: inout MQTTTurn) {
-        publisher.finish(&turn)
+        publisher.connectionEnded(&turn)
         turn.request(.consumer(.close(expiry: expiry, keepsWill: keepsWill)))
     }
 }

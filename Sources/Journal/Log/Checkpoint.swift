@@ -60,11 +60,11 @@ struct Checkpoint: Sendable {
             writer.origin(origin)
             writer.u64(time.rawValue)
         }
-        return SealedFile.seal(writer.bytes, magic: Self.magic, version: version)
+        return ChecksummedFile.seal(writer.bytes, magic: Self.magic, version: version)
     }
 
     static func decode(_ bytes: [UInt8]) throws(FormatError) -> Checkpoint {
-        let (content, found) = try SealedFile.open(bytes, magic: magic, versions: 1...version)
+        let (content, found) = try ChecksummedFile.open(bytes, magic: magic, versions: 1...version)
         var reader = ByteReader(content)
         var checkpoint = Checkpoint()
         checkpoint.lastSequence = try reader.ordinal()
@@ -96,7 +96,7 @@ struct Checkpoint: Sendable {
 
 /// The format of a small file that is always written as a whole: magic (8 bytes), version, length, CRC of the content,
 /// content.
-enum SealedFile {
+enum ChecksummedFile {
     private static let headerSize = 24
 
     static func seal(_ content: [UInt8], magic: [UInt8], version: UInt8) -> [UInt8] {

@@ -27,7 +27,7 @@ package struct IdentityFile: Equatable, Sendable {
             throw .storage(error)
         }
         do {
-            var reader = ByteReader(try SealedFile.open(bytes, magic: magic, version: version))
+            var reader = ByteReader(try ChecksummedFile.open(bytes, magic: magic, version: version))
             let identity = IdentityFile(
                 node: NodeID(rawValue: try reader.u64()), epoch: Epoch(rawValue: try reader.u64()))
             try reader.requireEnd()
@@ -42,8 +42,9 @@ package struct IdentityFile: Equatable, Sendable {
         var writer = ByteWriter(reservingCapacity: 16)
         writer.u64(node.rawValue)
         writer.u64(epoch.rawValue)
-        try SealedFile.replace(
-            Self.fileName, with: SealedFile.seal(writer.bytes, magic: Self.magic, version: Self.version), in: storage)
+        try ChecksummedFile.replace(
+            Self.fileName, with: ChecksummedFile.seal(writer.bytes, magic: Self.magic, version: Self.version),
+            in: storage)
     }
 
     /// Prepares the identity for a new process of the node. Creates the node id if the directory is new, chooses an

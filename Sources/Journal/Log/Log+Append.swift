@@ -13,7 +13,7 @@ extension Log {
             precondition(sequenced.sequence > previous, "local sequences ascend")
             previous = sequenced.sequence
         }
-        let size = batch.reduce(64) { $0 + ($1.record.isOfMemory ? 0 : RecordRun.cost(of: $1.record)) }
+        let size = batch.reduce(64) { $0 + ($1.record.isOfMemory ? 0 : RecordBuffer.cost(of: $1.record)) }
         var writer = BatchWriter(reservingCapacity: size)
         for sequenced in batch where !sequenced.record.isOfMemory {
             writer.append(sequenced.record, sequence: sequenced.sequence)
@@ -159,7 +159,7 @@ extension Log {
         guard let index = topics.index(forKey: key) else {
             // The topic has no index. Either this is its first message, or the topic was deleted.
             guard registry.ended(message.topic) < message.generation else { return }
-            topics[key] = MessageIndex(deduplication: deduplication, ring: RecordRun())
+            topics[key] = MessageIndex(deduplication: deduplication, ring: RecordBuffer())
             return keepInMemory(sequenced)
         }
         epochs.observe(sequenced.record.origin, at: sequenced.record.time)

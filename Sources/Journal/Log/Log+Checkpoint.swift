@@ -7,7 +7,7 @@ extension Log {
     package mutating func writeCheckpoint() throws(StorageError) {
         try syncNow()
         let (name, bytes) = (Checkpoint.name(of: appendedThrough), checkpoint(durable: durable).encode())
-        try withReserve { log throws(StorageError) in try SealedFile.replace(name, with: bytes, in: log.storage) }
+        try withReserve { log throws(StorageError) in try ChecksummedFile.replace(name, with: bytes, in: log.storage) }
         try adoptCheckpoint(name, of: appendedThrough)
     }
 

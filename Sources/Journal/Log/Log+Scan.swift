@@ -132,7 +132,7 @@ extension Log {
         let slot = Int(record.slot.index)
         let isWanted = record.origin == scan.origin && record.position > progress.positions[slot]
         guard isWanted, isAlive(record, sequence: sequenced.sequence) else {
-            if isWanted { progress.chunk.leavesOut = true }
+            if isWanted { progress.chunk.omitsRecords = true }
             progress.chunk.next = sequenced.sequence + 1
             return true
         }
@@ -172,7 +172,7 @@ extension Log {
             return false
         }
         progress.chunk.items.append(.absent(run))
-        progress.chunk.leavesOut = true
+        progress.chunk.omitsRecords = true
         progress.positions[index] = position
         if slot == .system { progress.chunk.needsSnapshot = true }
         return true

@@ -52,17 +52,17 @@ package struct JournalChunk: Sendable {
     package var isHeldUp: Bool
     /// Whether the chunk omits superseded records, such as old versions of a row. If so, the peer's state is incomplete
     /// until it has received the rest of the log.
-    package var leavesOut: Bool
+    package var omitsRecords: Bool
 
     package init(
         items: [Item] = [], next: UInt64, isAtEnd: Bool = false, needsSnapshot: Bool = false, isHeldUp: Bool = false,
-        leavesOut: Bool = false
+        omitsRecords: Bool = false
     ) {
         self.items = items
         self.next = next
         self.isAtEnd = isAtEnd
         self.needsSnapshot = needsSnapshot
         self.isHeldUp = isHeldUp
-        self.leavesOut = leavesOut
+        self.omitsRecords = omitsRecords
     }
 }

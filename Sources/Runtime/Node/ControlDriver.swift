@@ -361,7 +361,7 @@ package final class ControlDriver: Sendable {
             case .replication(.peerMessageReturned(let envelope)):
                 host.deliver(envelope.bytes, to: envelope.sender, from: nil)
             case .replication(.presence): preconditionFailure("presence is handled by the control plane")
-            case .replication(.cycle(let peer)): host.bus.reconnect(peer)
+            case .replication(.reconnect(let peer)): host.bus.reconnect(peer)
             case .replication(.laneDown(let peer)):
                 let member = core.value.plane.membership.member(peer)
                 core.value.logger.warning(

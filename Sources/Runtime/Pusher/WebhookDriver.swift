@@ -53,11 +53,11 @@ final class WebhookDriver {
 
     private func post(_ request: PusherWebhookRequest) {
         clients[request.app]?.post(request, on: loop.eventLoop).whenComplete { [port = loop.port] result in
-            port.confined?.webhooks?.finish(request.app, result)
+            port.confined?.webhooks?.completeRequest(request.app, result)
         }
     }
 
-    private func finish(_ app: String, _ result: Result<Void, any Error>) {
+    private func completeRequest(_ app: String, _ result: Result<Void, any Error>) {
         var isAccepted = true
         if case .failure(let error) = result {
             isAccepted = false
@@ -65,7 +65,7 @@ final class WebhookDriver {
             logger.warning("a webhook request failed", metadata: ["app": "\(app)", "reason": "\(error)"])
         }
         run { webhooks, now, effects in
-            webhooks.finish(app, isAccepted: isAccepted, at: now.monotonic, into: &effects)
+            webhooks.completeRequest(app, isAccepted: isAccepted, at: now.monotonic, into: &effects)
             if isAccepted { webhooks.advance(to: now, into: &effects) }
         }
     }

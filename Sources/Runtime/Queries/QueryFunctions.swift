@@ -85,7 +85,7 @@ enum QueryFunctions {
             guard let whole = text(arguments[0]), let part = text(arguments[1]) else {
                 return sqlite3_result_error_nomem(context)
             }
-            return sqlite3_result_int64(context, Int64(byteIndex(of: part, in: whole)))
+            return sqlite3_result_int64(context, Int64(characterIndex(of: part, in: whole)))
         }
         let whole = sqlite3_value_blob(arguments[0])?.assumingMemoryBound(to: UInt8.self)
         let part = sqlite3_value_blob(arguments[1])?.assumingMemoryBound(to: UInt8.self)
@@ -97,7 +97,8 @@ enum QueryFunctions {
     }
 
     /// The character index at which `part` first occurs, counted from 1; 0 if it does not occur.
-    private static func byteIndex(of part: UnsafeBufferPointer<UInt8>, in whole: UnsafeBufferPointer<UInt8>) -> Int {
+    private static func characterIndex(of part: UnsafeBufferPointer<UInt8>, in whole: UnsafeBufferPointer<UInt8>) -> Int
+    {
         guard let first = part.first else { return 1 }
         // If `part` starts with a UTF-8 continuation byte, it can match only at the start of `whole`.
         if isContinuation(first) { return whole.starts(with: part) ? 1 : 0 }
@@ -290,17 +291,17 @@ struct TextPattern {
                 steps = 0
                 guard mayContinue(1 << 15) else { return nil }
             }
-            var (nextPlace, nextPosition) = (byteIndex, position)
-            let part = part(&nextPlace)
+            var (nextByteIndex, nextPosition) = (byteIndex, position)
+            let part = part(&nextByteIndex)
             if case .many = part {
-                retry = (nextPlace, position)
-                byteIndex = nextPlace
+                retry = (nextByteIndex, position)
+                byteIndex = nextByteIndex
                 continue
             }
             let character = Self.character(text, &nextPosition)
             if case .end = part, character == nil { return true }
-            if let character, fits(character, part, &nextPlace, &steps) {
-                (byteIndex, position) = (nextPlace, nextPosition)
+            if let character, fits(character, part, &nextByteIndex, &steps) {
+                (byteIndex, position) = (nextByteIndex, nextPosition)
                 continue
             }
             guard var last = retry, Self.character(text, &last.position) != nil else { return false }
@@ -359,8 +360,8 @@ struct TextPattern {
         (0x41...0x5A).contains(character) ? character | 0x20 : character
     }
 
-    /// Whether the character is in the `[…]` set at `byteIndex`. Supports ranges such as `a-z` and negation with `^`. A set
-    /// without a closing `]` matches nothing.
+    /// Whether the character is in the `[…]` set at `byteIndex`. Supports ranges such as `a-z` and negation with `^`. A
+    /// set without a closing `]` matches nothing.
     private func isInSet(_ character: UInt32, _ byteIndex: inout Int) -> Bool {
         var next = Self.character(pattern, &byteIndex)
         let isInverted = next == 0x5E

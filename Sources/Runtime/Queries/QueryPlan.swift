@@ -9,7 +9,7 @@ final class QueryPlan {
     let cursor: QueryCursor
     let columns: [QueryColumn]
     /// Whether each result row comes from exactly one message. If so, the statement also selects `originColumns`.
-    let hasOrigin: Bool
+    let hasSourceMessage: Bool
     /// Whether a live query can process new messages without reading the earlier ones again.
     let isIncremental: Bool
     private let database: QueryDatabase
@@ -20,7 +20,8 @@ final class QueryPlan {
     private let asksForMessages: Bool
     private let isCompound: Bool
 
-    /// The columns that identify the message behind a row. They are added to the statement if `hasOrigin` is true.
+    /// The columns that identify the message behind a row. They are added to the statement if `hasSourceMessage` is
+    /// true.
     private static let originColumns = ["_offset", "_partition", "_timestamp", "__keysize", "__valuesize"]
 
     init(
@@ -54,12 +55,12 @@ final class QueryPlan {
             isAggregate = true
             isIncremental = false
         }
-        hasOrigin = query.columns == .messages && !isAggregate
+        hasSourceMessage = query.columns == .messages && !isAggregate
         let alias = statement.tables.first.map { SQLStatement.quote($0.alias ?? $0.name) } ?? ""
         let addition = Self.originColumns.map { ", \(alias).\(SQLStatement.quote($0))" }.joined()
-        cursor = try database.prepare(hasOrigin ? statement.text(adding: addition + " ") : plain)
+        cursor = try database.prepare(hasSourceMessage ? statement.text(adding: addition + " ") : plain)
         try cursor.bind(query.parameters)
-        var names = Array(cursor.names.dropLast(hasOrigin ? Self.originColumns.count : 0))
+        var names = Array(cursor.names.dropLast(hasSourceMessage ? Self.originColumns.count : 0))
         let indexes = Dictionary(uniqueKeysWithValues: tables.enumerated().map { ($1.definition.name.text, $0) })
         origins = names.indices.map { [cursor] column in
             guard let origin = cursor.origin(column), let table = indexes[origin.table],
@@ -176,7 +177,7 @@ final class QueryPlan {
             throw .refusal(.queryWrong("a row of the result is larger than the limit of \(rowBytes) bytes"))
         }
         let values = columns.indices.map(value)
-        guard hasOrigin else { return QueryRow(values: values) }
+        guard hasSourceMessage else { return QueryRow(values: values) }
         let rest = Self.originColumns.indices.map { cursor.value(columns.count + $0) }
         guard case .integer(let offset) = rest[0], case .integer(let partition) = rest[1],
             case .text(let time) = rest[2],

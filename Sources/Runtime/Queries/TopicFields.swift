@@ -18,7 +18,7 @@ struct TopicFields {
     }
 
     /// Whether the search skipped some messages. If so, those messages may have fields that are not known here.
-    var isCutOff = false
+    var isIncomplete = false
 
     private static let text = try? JSONView(parsing: Array("0".utf8))
 
@@ -43,7 +43,7 @@ struct TopicFields {
         case "_value": return finding(messages, path.steps.dropFirst(), prefix: "_value") { .field($0) }
         case "_key":
             // Messages were searched and none had a key, so the key field cannot exist.
-            if keys.count == 0, messages.count > 0, !isCutOff { return .nothing }
+            if keys.count == 0, messages.count > 0, !isIncomplete { return .nothing }
             return finding(keys, path.steps.dropFirst(), prefix: "_key") { .keyField($0) }
         default: return finding(messages, path.steps[...], prefix: nil) { .field($0) }
         }
@@ -69,7 +69,7 @@ struct TopicFields {
         case .possible(let path): return .possible(column([path]), name: name(path))
         case .several(let names): return .several(names)
         case .nothing:
-            guard isCutOff || !catalog.isComplete else { return .nothing }
+            guard isIncomplete || !catalog.isComplete else { return .nothing }
             let path = FieldPath(Array(steps))
             return .possible(column([path]), name: name(path))
         }

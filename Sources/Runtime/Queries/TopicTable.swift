@@ -235,7 +235,7 @@ final class TopicTable {
             bytes += row.payload.count
             if count.isMultiple(of: 256), mustStop() { throw guardian.stop ?? .cancelled }
             guard bytes <= settings.bytes else {
-                fields.isCutOff = true
+                fields.isIncomplete = true
                 break
             }
             let size = fields.size

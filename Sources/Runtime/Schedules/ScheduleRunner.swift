@@ -63,10 +63,10 @@ final class ScheduleRunner: Sendable {
 
     private func fire(_ firing: Scheduler.Firing) async {
         var outcome = await attempt(firing)
-        // After a temporary failure, retry until `Scheduler.makeUp` has passed since the scheduled time. The message
-        // has an id, so retries cannot publish it twice.
-        while outcome.refusal?.isTemporary == true, firing.schedule.action.isMadeUpFor,
-            engine.settings.clock().wall < firing.due + Scheduler.makeUp
+        // After a temporary failure, retry until `Scheduler.misfireWindow` has passed since the scheduled time. The
+        // message has an id, so retries cannot publish it twice.
+        while outcome.refusal?.isTemporary == true, firing.schedule.action.isRetried,
+            engine.settings.clock().wall < firing.due + Scheduler.misfireWindow
         {
             // If this node is stopping, leave the run to the node that takes over the schedule.
             if engine.isStopping.load(ordering: .relaxed) { return }

@@ -93,7 +93,7 @@ struct LoadOptions: ParsableArguments {
         } else {
             for line in report.lines { writeLine(line) }
         }
-        if let complaint = report.complaint { throw .unkept(complaint) }
+        if let complaint = report.complaint { throw .guaranteeViolated(complaint) }
     }
 }
 

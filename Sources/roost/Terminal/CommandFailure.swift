@@ -9,14 +9,14 @@ enum CommandFailure: Error {
     /// A reply violates the protocol, or the system failed.
     case broken(String)
     /// Messages were lost, repeated or out of order.
-    case unkept(String)
+    case guaranteeViolated(String)
     /// The configuration, or a file that it names, is not valid.
     case configuration(String)
 
     var exitCode: Int32 {
         switch self {
         case .refused: 1
-        case .unkept: 65
+        case .guaranteeViolated: 65
         case .unreachable: 69
         case .broken: 70
         case .configuration: 78
@@ -26,7 +26,8 @@ enum CommandFailure: Error {
     var sentence: String {
         switch self {
         case .refused(let code, let message): "\(code): \(message)"
-        case .unreachable(let reason), .broken(let reason), .unkept(let reason), .configuration(let reason): reason
+        case .unreachable(let reason), .broken(let reason), .guaranteeViolated(let reason), .configuration(let reason):
+            reason
         }
     }
 

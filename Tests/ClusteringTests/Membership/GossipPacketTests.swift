@@ -129,7 +129,8 @@ struct GossipPacketTests {
         var second = Membership(
             local: try member(2), settings: MembershipSettings(), random: RandomSource(seed: 2), at: Self.start)
         var effects: [MembershipEffect] = []
-        first.greeted(NodeID(rawValue: 2), boot: Boot(high: 2, low: 0), at: hostPort, at: Self.start, into: &effects)
+        first.helloAnswered(
+            NodeID(rawValue: 2), boot: Boot(high: 2, low: 0), at: hostPort, at: Self.start, into: &effects)
         var answers: [MembershipEffect] = []
         for packet in Self.packets(effects) {
             second.receive(packet[...], from: NodeID(rawValue: 1), at: hostPort, at: Self.start, into: &answers)

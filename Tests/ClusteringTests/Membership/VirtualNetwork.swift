@@ -226,7 +226,7 @@ extension VirtualNetwork {
             }
             guard echo == processes[index].boot else { return }
             if isNew { processes[index].sessions.append(sender.boot) }
-            act(index) { $0.greeted(sender.node, boot: sender.boot, at: sender.hostPort, at: $1, into: &$2) }
+            act(index) { $0.helloAnswered(sender.node, boot: sender.boot, at: sender.hostPort, at: $1, into: &$2) }
         case .sealed(let bytes, let boot):
             guard boot == processes[index].boot else { return }
             guard processes[index].sessions.contains(sender.boot) else {

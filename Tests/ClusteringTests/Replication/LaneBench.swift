@@ -113,7 +113,7 @@ struct LaneEnd {
             case .interestConfirmed(_, let id): confirmed.append(id)
             case .repair(let records): recovered += records
             case .resolve(let run, let outcome): resolved.append((run, outcome))
-            case .cycle: cycles += 1
+            case .reconnect: cycles += 1
             case .laneDown: outages.append("down")
             case .laneUp: outages.append("up")
             case .readRing, .malformed: break

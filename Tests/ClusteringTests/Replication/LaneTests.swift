@@ -438,7 +438,7 @@ struct LaneFrameTests {
                 .vector(vector), .pull(origin, after: vector.positions(of: origin)), .pulled(origin),
                 .pulse(digest: .max, interest: 1, presence: 2),
                 .interest(base: 1, version: 2, added: [TopicFilter(topic)], removed: [.everything]),
-                .interestTaken(
+                .interestConfirmed(
                     version: 2,
                     highWatermarks: [
                         HighWatermark(topic: topic, partition: Partition(origin: origin, generation: 1), offset: 9)

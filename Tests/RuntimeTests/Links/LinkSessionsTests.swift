@@ -98,7 +98,7 @@ struct LinkSessionsTests {
 
     @Test("keep two runs of one node apart, and evict the more silent one for a third")
     func duplicates() {
-        var atBob = LinkSessions(identity: bob, bound: 8, frameLimit: 2 * 1024 * 1024, runsPerNode: 2)
+        var atBob = LinkSessions(identity: bob, bound: 8, frameLimit: 2 * 1024 * 1024, sessionsPerNode: 2)
         let runs = [555, 556, 557].map { LinkSample.identity(1, boot: $0) }
         var recorded: [LinkHello] = []
         for run in runs[..<2] {
@@ -113,7 +113,7 @@ struct LinkSessionsTests {
         for hello in recorded where hello.sender == runs[1].end { #expect(!atBob.apply(hello).opened) }
         // A copy of this node can open a session too, so that membership can decide which of the two must stop.
         let copy = LinkSample.identity(2, boot: 999)
-        var atCopy = LinkSessions(identity: copy, bound: 8, frameLimit: 2 * 1024 * 1024, runsPerNode: 2)
+        var atCopy = LinkSessions(identity: copy, bound: 8, frameLimit: 2 * 1024 * 1024, sessionsPerNode: 2)
         _ = open(&atCopy, copy, &atBob, bob)
         #expect(atBob[copy.end] != nil && atCopy[bob.end] != nil)
     }

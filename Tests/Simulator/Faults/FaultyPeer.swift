@@ -128,7 +128,7 @@ package struct FaultyPeer {
         case 4: .pulled(origin())
         case 5: .pulse(digest: number(), interest: number(), presence: number())
         case 6: .interest(base: number(), version: number(), added: [.everything], removed: [])
-        case 7: .interestTaken(version: number(), highWatermarks: [highWatermark()])
+        case 7: .interestConfirmed(version: number(), highWatermarks: [highWatermark()])
         case 8: .subscribers([pick(topics): number()])
         case 9: .highWatermarks([highWatermark()])
         case 10: .fetch(place(), after: number())

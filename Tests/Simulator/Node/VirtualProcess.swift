@@ -224,7 +224,7 @@ package final class VirtualProcess {
             }
             front?.lost(peerMessage, loop: envelope.sender)
         case .presence: preconditionFailure("the control plane tells of presence by itself")
-        case .cycle(let peer): world.network.reconnect(from: node.index, to: Self.index(of: peer), at: world.now)
+        case .reconnect(let peer): world.network.reconnect(from: node.index, to: Self.index(of: peer), at: world.now)
         case .laneDown(let peer): world.logEvent("lane down", node: node.index, peer.rawValue)
         case .laneUp(let peer): world.logEvent("lane up", node: node.index, peer.rawValue)
         case .oversized(let peer, let bytes):

@@ -31,13 +31,13 @@ package struct RecordPush {
     private var staleReads = 0
     /// Whether records were skipped while the log was read for this peer, because they are no longer retained. The flag
     /// is cleared when the reading reaches the end of the log.
-    private var leavesOut = false
+    private var omitsRecords = false
     /// When to retry reading damaged records from the log.
     private var heldUpUntil = MonotonicTime.zero
     /// The last offset sent in each memory topic. An entry is removed once its offset is announced as a high watermark.
     private var highWatermarks: [TopicName: HighWatermark] = [:]
     /// Whether records of memory topics may have been evicted before they were sent.
-    private var hasPassedOver = false
+    private var hasSkippedRecords = false
     /// Whether the peer runs a version that is too old for the next item. If so, the peer gets nothing more until it is
     /// upgraded.
     package private(set) var isOutdated = false
@@ -57,10 +57,10 @@ package struct RecordPush {
         let positions = vector.positions(of: own)
         after = positions.isEmpty ? [UInt64](repeating: 0, count: Slot.count) : positions
         preparedThrough = 0
-        leavesOut = false
+        omitsRecords = false
         // Unsent messages of memory topics may already have been evicted from memory, and they are never in the log.
         // Send all high watermarks, so that the peer can detect the gaps.
-        hasPassedOver = true
+        hasSkippedRecords = true
         if zip(after, tail.positionsBefore).allSatisfy({ $0 >= $1 }) {
             source = .tail(index: tail.base)
             through = tail.coveredFrom - 1
@@ -110,7 +110,7 @@ package struct RecordPush {
         guard position >= tail.base else {
             source = .log(from: through + 1, isReading: false)
             // The log has no records of memory topics.
-            hasPassedOver = true
+            hasSkippedRecords = true
             return false
         }
         // Let the peer delay its sync only if the frame is still empty. If the frame already has items, they may be
@@ -146,8 +146,8 @@ package struct RecordPush {
     package mutating func takeHighWatermarks(_ interest: inout PeerInterest, ledger: any ReplicaLedger)
         -> [HighWatermark]
     {
-        if hasPassedOver, case .tail = source {
-            hasPassedOver = false
+        if hasSkippedRecords, case .tail = source {
+            hasSkippedRecords = false
             for mark in ledger.highWatermarks(matching: interest.filters) { highWatermarks[mark.topic] = mark }
         }
         guard !highWatermarks.isEmpty else { return [] }
@@ -183,8 +183,8 @@ package struct RecordPush {
         // A read can skip an old record A because a newer record B has replaced it. A must not count as replicated
         // before the peer has B, and B can be anywhere later in the log. So after a skip, do not advance
         // `preparedThrough` until the end of the log.
-        leavesOut = !chunk.isAtEnd && (chunk.leavesOut || leavesOut)
-        if !leavesOut { preparedThrough = chunk.next - 1 }
+        omitsRecords = !chunk.isAtEnd && (chunk.omitsRecords || omitsRecords)
+        if !omitsRecords { preparedThrough = chunk.next - 1 }
         // Switch to the records in memory only at the end of the log. The peer must be told which positions no longer
         // exist, and only a read of the log finds them.
         if chunk.isAtEnd, let position = tail.index(from: chunk.next) {

@@ -30,10 +30,10 @@ extension LaneItem {
 
     /// The items that confirm a version of the peer's interest (its subscribed filters). Only the last part contains
     /// the version.
-    static func interestTaken(version: UInt64, highWatermarks: [HighWatermark]) -> [LaneItem] {
+    static func interestConfirmed(version: UInt64, highWatermarks: [HighWatermark]) -> [LaneItem] {
         let parts = parts(highWatermarks, of: partBytes) { $0.topic.text.utf8.count + 34 }
         return parts.enumerated().map { number, part in
-            .interestTaken(version: number == parts.count - 1 ? version : 0, highWatermarks: part)
+            .interestConfirmed(version: number == parts.count - 1 ? version : 0, highWatermarks: part)
         }
     }
 

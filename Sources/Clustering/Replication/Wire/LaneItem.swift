@@ -29,7 +29,7 @@ package enum LaneItem: Sendable {
     case interest(base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter])
     /// Confirms this version of the receiver's interest (its subscribed filters). Contains the high watermarks of the
     /// memory topics that the sender now starts to forward.
-    case interestTaken(version: UInt64, highWatermarks: [HighWatermark])
+    case interestConfirmed(version: UInt64, highWatermarks: [HighWatermark])
     /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out. A count of 0
     /// means that this item continues the previous one.
     case subscribers([TopicName: UInt64])

@@ -43,7 +43,7 @@ extension LaneItem {
             writer.varint(version)
             writer.list(added) { $0.string($1.text) }
             writer.list(removed) { $0.string($1.text) }
-        case .interestTaken(let version, let marks):
+        case .interestConfirmed(let version, let marks):
             writer.u8(9)
             writer.varint(version)
             writer.highWatermarks(marks)
@@ -118,7 +118,7 @@ extension LaneItem {
                 removed: try reader.filters())
         case 9:
             let version = try reader.ordinal()
-            return .interestTaken(version: version, highWatermarks: try reader.highWatermarks())
+            return .interestConfirmed(version: version, highWatermarks: try reader.highWatermarks())
         case 10:
             var counts: [TopicName: UInt64] = [:]
             for _ in 0..<(try reader.count(upTo: maximumEntries)) {

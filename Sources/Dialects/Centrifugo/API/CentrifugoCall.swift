@@ -35,7 +35,8 @@ package struct CentrifugoCall {
 
     /// Returns the HTTP response.
     ///
-    /// - Parameter usesStatus: whether errors have an HTTP status other than 200 (`X-Centrifugo-Error-Mode: transport`).
+    /// - Parameter usesStatus: whether errors have an HTTP status other than 200 (`X-Centrifugo-Error-Mode:
+    ///   transport`).
     package func start(_ method: String, body: [UInt8], usesStatus: Bool) -> Progress<(status: Int, body: [UInt8])> {
         let view: JSONView
         do { view = body.isEmpty ? .emptyObject : try JSONView(parsing: body) } catch {

@@ -108,7 +108,8 @@ struct CentrifugoSubscription {
 
     /// Continues the setup after a reply from the broker.
     ///
-    /// - Parameter holdsPublications: whether recovered publications go into the result. Otherwise they follow as pushes.
+    /// - Parameter holdsPublications: whether recovered publications go into the result. Otherwise they follow as
+    ///   pushes.
     mutating func advance(
         with reply: Reply, holdsPublications: Bool, _ outbox: inout CentrifugoOutbox
     ) throws(CentrifugoError) {

@@ -19,8 +19,8 @@ struct PusherWebhookQueue {
     static let retryDelays: ClosedRange<Duration> = .seconds(1) ... .seconds(30)
 
     let app: PusherApp
-    private var publicLine = Line()
-    private var signedLine = Line()
+    private var publicEvents = Backlog()
+    private var signedEvents = Backlog()
     private var eventCount: UInt64 = 0
     /// The events that are being sent or retried.
     private var batch: Batch?
@@ -28,7 +28,7 @@ struct PusherWebhookQueue {
 
     private typealias Entry = (event: PusherWebhookEvent, number: UInt64, time: MonotonicTime)
 
-    private struct Line {
+    private struct Backlog {
         private var entries: Deque<Entry> = []
         private(set) var bytes = 0
 
@@ -62,13 +62,13 @@ struct PusherWebhookQueue {
     init(app: PusherApp) { self.app = app }
 
     /// Whether a request is in flight or can be sent without waiting for a retry.
-    var isBusy: Bool { batch.map { $0.due == nil } ?? (publicLine.bytes + signedLine.bytes > 0) }
+    var isBusy: Bool { batch.map { $0.due == nil } ?? (publicEvents.bytes + signedEvents.bytes > 0) }
 
     /// Returns false if the queue is full.
     mutating func append(_ event: PusherWebhookEvent, at now: MonotonicTime) -> Bool {
         eventCount += 1
         let entry = (event, eventCount, now)
-        return event.isPublic ? publicLine.append(entry) : signedLine.append(entry)
+        return event.isPublic ? publicEvents.append(entry) : signedEvents.append(entry)
     }
 
     /// Returns the request to send now, if any. Each attempt gets a new timestamp, because receivers reject requests
@@ -90,9 +90,9 @@ struct PusherWebhookQueue {
     }
 
     private mutating func takeBatch(at now: MonotonicTime) -> Batch? {
-        let publicBytes = min(publicLine.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedLine.bytes))
-        let signed = signedLine.removeFirst(bytes: Self.batchBytes - publicBytes)
-        let entries = signed + publicLine.removeFirst(bytes: publicBytes)
+        let publicBytes = min(publicEvents.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedEvents.bytes))
+        let signed = signedEvents.removeFirst(bytes: Self.batchBytes - publicBytes)
+        let entries = signed + publicEvents.removeFirst(bytes: publicBytes)
         // The retry period of the whole batch is counted from the time of the first entry. Events of non-public
         // channels come first in `entries`. Otherwise the retry period could start at an old public event, and the
         // non-public events would be dropped too early.
@@ -104,7 +104,7 @@ struct PusherWebhookQueue {
 
     /// Records the outcome of the request in flight. Returns its events if they were delivered or dropped, and an empty
     /// list if they will be retried.
-    mutating func finish(isAccepted: Bool, at now: MonotonicTime) -> [PusherWebhookEvent] {
+    mutating func completeRequest(isAccepted: Bool, at now: MonotonicTime) -> [PusherWebhookEvent] {
         guard var sent = batch.take() else { return [] }
         guard !isAccepted, now < sent.expiry else { return sent.events }
         sent.due = now + sent.retryDelay

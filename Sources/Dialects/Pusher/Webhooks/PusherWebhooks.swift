@@ -26,7 +26,7 @@ package struct PusherWebhooks {
     private var presumedGone = RecentValues<Void>(lifetime: .seconds(86_400))
 
     package enum Effect {
-        /// Send a request, and then call ``PusherWebhooks/finish(_:isAccepted:at:into:)``.
+        /// Send a request, and then call ``PusherWebhooks/completeRequest(_:isAccepted:at:into:)``.
         case post(PusherWebhookRequest)
         /// Pass these fingerprints to ``PusherWebhooks/peerFinished(_:at:)`` on other nodes.
         case tell([NodeID], done: [UInt64])
@@ -98,8 +98,12 @@ package struct PusherWebhooks {
     }
 
     /// Records the outcome of an app's request.
-    package mutating func finish(_ app: String, isAccepted: Bool, at now: MonotonicTime, into effects: inout [Effect]) {
-        guard let events = queues[app]?.finish(isAccepted: isAccepted, at: now), !events.isEmpty else { return }
+    package mutating func completeRequest(
+        _ app: String, isAccepted: Bool, at now: MonotonicTime, into effects: inout [Effect]
+    ) {
+        guard let events = queues[app]?.completeRequest(isAccepted: isAccepted, at: now), !events.isEmpty else {
+            return
+        }
         effects.append(isAccepted ? .delivered(count: events.count) : .dropped(count: events.count))
         let done = events.filter { $0.opposite != nil }.map(\.fingerprint)
         if !done.isEmpty { effects.append(.tell(peers.map(\.node), done: done)) }

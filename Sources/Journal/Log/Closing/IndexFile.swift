@@ -14,7 +14,7 @@ enum IndexFile {
 
     /// Appends a part to the file, with its length and checksum.
     static func append(_ part: ByteWriter, in storage: any Storage) throws(StorageError) {
-        try storage.append(SealedFile.seal(part.bytes, magic: magic, version: version), to: name)
+        try storage.append(ChecksummedFile.seal(part.bytes, magic: magic, version: version), to: name)
     }
 
     /// Reads the parts of the file in order.
@@ -37,7 +37,9 @@ enum IndexFile {
             guard length <= UInt64(size - position - headerSize) else { return nil }
             let bytes = try storage.read(name, at: position, count: headerSize + Int(length))
             position += bytes.count
-            do { return ByteReader(try SealedFile.open(bytes, magic: magic, version: version)) } catch { return nil }
+            do { return ByteReader(try ChecksummedFile.open(bytes, magic: magic, version: version)) } catch {
+                return nil
+            }
         }
 
         var isAtEnd: Bool { position == size }
@@ -52,7 +54,7 @@ extension Log {
         // topic has messages both on disk and in memory. The next startup then rebuilds the indexes from the segments.
         let isWhole =
             repairs.damaged.isEmpty && repairs.suspects.isEmpty && segments.all.allSatisfy { $0.holes.isEmpty }
-        guard isWhole, !segments.isTailDirty, !reserve.isShort, !hasDividedTopics else { return }
+        guard isWhole, !segments.isTailDirty, !reserve.isShortOfSpace, !hasDividedTopics else { return }
         do {
             try writeIndexes()
         } catch {

@@ -23,12 +23,12 @@ package struct CompactionTicket: Sendable {
         }
         do throws(StorageError) {
             if let checkpoint {
-                try SealedFile.replace(checkpoint.name, with: checkpoint.bytes, in: storage)
+                try ChecksummedFile.replace(checkpoint.name, with: checkpoint.bytes, in: storage)
                 outcome.hasCheckpoint = true
             }
             try rewrite(in: storage, &outcome)
             if outcome.lengths != knownLengths {
-                try SealedFile.replace(SegmentLengths.name, with: outcome.lengths.encode(), in: storage)
+                try ChecksummedFile.replace(SegmentLengths.name, with: outcome.lengths.encode(), in: storage)
             }
         } catch {
             outcome.error = error

@@ -26,7 +26,7 @@ extension Log {
         if let failure { throw failure }
         var done = applyLimits(at: now)
         guard !compaction.isRunning else { return (done, nil) }
-        guard reserve.isShort else {
+        guard reserve.isShortOfSpace else {
             let ticket = nextCompaction()
             if ticket != nil { compaction.start() }
             return (done, ticket)
@@ -68,7 +68,7 @@ extension Log {
         let dead = deadSegments
         // On a full disk, rewrite the segment that needs the least space.
         let sparse =
-            if reserve.isShort {
+            if reserve.isShortOfSpace {
                 closed.filter { isSparse(segments[$0]) }.min { segments[$0].liveBytes < segments[$1].liveBytes }
             } else {
                 closed.first { isSparse(segments[$0]) }
@@ -159,7 +159,7 @@ extension Log {
     /// enough.
     private func isSparse(_ segment: Segment) -> Bool {
         let kept = Double(segment.liveBytes + segment.systemBytes + SegmentFormat.headerSize)
-        let share = reserve.isShort ? min(settings.rewriteShare, 0.1) : settings.rewriteShare
+        let share = reserve.isShortOfSpace ? min(settings.rewriteShare, 0.1) : settings.rewriteShare
         return segment.liveBytes > 0 && kept <= Double(segment.size) * (1 - share)
     }
 
@@ -167,7 +167,7 @@ extension Log {
     /// a full disk, the active segment can be deleted too, because it may never grow large enough to be closed.
     private var deadSegments: [UInt32] {
         var candidates = closedSegments
-        if reserve.isShort, let active = segments.active, durable >= segments.end,
+        if reserve.isShortOfSpace, let active = segments.active, durable >= segments.end,
             active.size > SegmentFormat.headerSize
         {
             candidates.append(active.number)

@@ -21,18 +21,18 @@ struct DiskReserve: Sendable {
     private var held = 0
     /// Whether the disk is considered full. The flag stays set until there is room for the whole reserve and for new
     /// messages.
-    private(set) var isShort = false
+    private(set) var isShortOfSpace = false
 
     init(size: Int) {
         self.size = size
     }
 
     /// Must be called when a write has failed because the disk is full.
-    mutating func markDiskFull() { isShort = true }
+    mutating func markDiskFull() { isShortOfSpace = true }
 
     /// Frees the reserved space. Returns false if there was none.
     mutating func release(in storage: any Storage) throws(StorageError) -> Bool {
-        isShort = true
+        isShortOfSpace = true
         guard held > 0 else { return false }
         held = 0
         do { try storage.remove(Self.fileName) } catch StorageError.missing { return false }
@@ -44,7 +44,7 @@ struct DiskReserve: Sendable {
         guard size > 0 else { return }
         size = min(size, try storage.diskSize() / 8)
         do { held = try storage.size(of: Self.fileName) } catch StorageError.missing {}
-        isShort = held < size
+        isShortOfSpace = held < size
         try refill(in: storage)
     }
 
@@ -53,9 +53,9 @@ struct DiskReserve: Sendable {
     /// The disk counts as full until it has room for twice ``size``: one half for the reserve and one half for new
     /// messages. Until then, the log keeps a smaller reserve if there is room for it.
     mutating func refill(in storage: any Storage) throws(StorageError) {
-        guard isShort else { return }
+        guard isShortOfSpace else { return }
         guard size >= Self.minimum else {
-            isShort = false
+            isShortOfSpace = false
             return
         }
         let isWhole = held >= size
@@ -66,7 +66,7 @@ struct DiskReserve: Sendable {
                 try storage.truncate(Self.draft, to: size)
                 try storage.rename(Self.draft, to: Self.fileName)
             }
-            (held, isShort) = (size, false)
+            (held, isShortOfSpace) = (size, false)
             return
         }
         var part = size
@@ -105,7 +105,7 @@ extension Log {
     package static let reserveFileName = DiskReserve.fileName
 
     /// Whether the disk is full. Only records that help to free space should be written then.
-    package var isShortOfSpace: Bool { reserve.isShort }
+    package var isShortOfSpace: Bool { reserve.isShortOfSpace }
 
     /// Appends like ``append(_:)``, but may use the disk reserve. Use it for records that let the log free space.
     package mutating func appendWithReserve(_ batch: [Sequenced]) throws(StorageError) {

@@ -20,11 +20,11 @@ struct SegmentLengths: Equatable, Sendable {
             writer.u64(firstSequence)
             writer.varint(UInt64(length))
         }
-        return SealedFile.seal(writer.bytes, magic: Self.magic, version: Self.version)
+        return ChecksummedFile.seal(writer.bytes, magic: Self.magic, version: Self.version)
     }
 
     static func decode(_ bytes: [UInt8]) throws(FormatError) -> SegmentLengths {
-        var reader = ByteReader(try SealedFile.open(bytes, magic: magic, version: version))
+        var reader = ByteReader(try ChecksummedFile.open(bytes, magic: magic, version: version))
         var found = SegmentLengths()
         for _ in 0..<(try reader.count(upTo: reader.remaining)) {
             let firstSequence = try reader.u64()
@@ -49,7 +49,7 @@ extension Log {
         for number in closedSegments { known.lengths[segments[number].firstSequence] = segments[number].size }
         known.lengths[draft.firstSequence] = draft.size
         guard known != compaction.lengths else { return }
-        try SealedFile.replace(SegmentLengths.name, with: known.encode(), in: storage)
+        try ChecksummedFile.replace(SegmentLengths.name, with: known.encode(), in: storage)
         compaction.lengths = known
     }
 }

@@ -19,7 +19,7 @@ struct MessageIndex: Sendable {
         var duplicates = DuplicateIndex()
         var rows = RowIndex()
         var expiring = 0
-        var ring: RecordRun?
+        var ring: RecordBuffer?
     }
 
     /// The number of partitions at the start of `partitions` that are found by linear search.
@@ -32,7 +32,7 @@ struct MessageIndex: Sendable {
     /// The number of messages that have a time to live and are not marked as expired yet.
     var expiring: Int { extras.value.expiring }
     /// The records of a memory topic; nil for a topic on disk.
-    var ring: RecordRun? { extras.value.ring }
+    var ring: RecordBuffer? { extras.value.ring }
 
     /// How copies of a message are recognized.
     struct Deduplication: Sendable {
@@ -44,7 +44,7 @@ struct MessageIndex: Sendable {
 
     private var window: Duration { deduplication.window }
 
-    init(deduplication: Deduplication, ring: RecordRun? = nil) {
+    init(deduplication: Deduplication, ring: RecordBuffer? = nil) {
         extras = Boxed(Extras(deduplication: deduplication, ring: ring))
     }
 
@@ -56,14 +56,14 @@ struct MessageIndex: Sendable {
     mutating func appendToRing(
         _ sequenced: Sequenced, _ message: Message, messages: Int, bytes: Int, dropped: inout [Entry]
     ) -> (isNew: Bool, change: Int) {
-        if ring == nil { extras.value.ring = RecordRun() }
+        if ring == nil { extras.value.ring = RecordBuffer() }
         guard
             append(
                 message, of: sequenced.record, sequence: sequenced.sequence, segment: 0, position: 0,
                 size: message.size, holeAfter: nil)
         else { return (false, 0) }
         extras.value.ring!.append(sequenced)
-        var change = RecordRun.cost(of: sequenced.record)
+        var change = RecordBuffer.cost(of: sequenced.record)
         while count > messages || ring!.bytes > bytes, count > 1 {
             change -= dropFirstArrived(into: &dropped)
         }

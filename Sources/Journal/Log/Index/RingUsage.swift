@@ -32,7 +32,7 @@ package struct RingUsage: Sendable {
 
     /// Whether most entries in `arrivals` refer to dropped messages. If so, ``removeDropped(isKept:)`` must be called,
     /// so that the list stays bounded.
-    package var isMostlyDropped: Bool { arrivals.count > 1_024 && arrivals.count * RecordRun.overhead > 2 * bytes }
+    package var isMostlyDropped: Bool { arrivals.count > 1_024 && arrivals.count * RecordBuffer.overhead > 2 * bytes }
 
     /// Removes the entries of messages that the ring buffers have dropped.
     package mutating func removeDropped(isKept: (Arrival) -> Bool) { arrivals.removeAll { !isKept($0) } }

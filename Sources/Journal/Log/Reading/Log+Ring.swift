@@ -20,7 +20,7 @@ extension Log {
             guard let record = ring.record(at: entries[index].sequence)?.record else { continue }
             if entries[index].offset > last + 1 { items.append(.lost(last + 1...entries[index].offset - 1)) }
             last = entries[index].offset
-            bytes += RecordRun.cost(of: record)
+            bytes += RecordBuffer.cost(of: record)
             items.append(.record(record))
         }
         if entries.head > last { items.append(.lost(last + 1...entries.head)) }

@@ -9,8 +9,8 @@ package struct PageTicket: Sendable {
     /// Whether any message is only on disk.
     package var needsDisk: Bool { items.contains { if case .frame = $0 { true } else { false } } }
 
-    /// Reads the messages. Returns nil if one is damaged, or if compaction has moved or deleted it. The caller must then
-    /// use ``Log/read(_:at:)``, which can tell these cases apart.
+    /// Reads the messages. Returns nil if one is damaged, or if compaction has moved or deleted it. The caller must
+    /// then use ``Log/read(_:at:)``, which can tell these cases apart.
     package func perform(on storage: any Storage) throws(StorageError) -> TopicPage? {
         var (page, window) = (page, FrameWindow())
         page.messages.reserveCapacity(items.count)

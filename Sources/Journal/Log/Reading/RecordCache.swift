@@ -2,7 +2,7 @@ import Model
 
 /// Keeps the newest disk records in memory, so that reads near the end of the log need no disk access.
 package struct RecordCache: Sendable {
-    private var records = RecordRun()
+    private var records = RecordBuffer()
     /// The cache contains every disk record after this local sequence number.
     package private(set) var floor: UInt64
 

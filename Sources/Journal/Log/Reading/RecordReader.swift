@@ -12,7 +12,7 @@ struct RecordReader {
     }
 
     private let log: Log
-    private let ring: RecordRun?
+    private let ring: RecordBuffer?
     private let defersDiskReads: Bool
     private var window = FrameWindow()
     private(set) var items: [Item] = []
@@ -21,7 +21,7 @@ struct RecordReader {
     var isExhausted: Bool { window.moves >= 32 }
 
     /// - Parameter defersDiskReads: whether to collect only the locations of records that are not in memory.
-    init(log: borrowing Log, ring: RecordRun?, defersDiskReads: Bool) {
+    init(log: borrowing Log, ring: RecordBuffer?, defersDiskReads: Bool) {
         self.log = copy log
         self.ring = ring
         self.defersDiskReads = defersDiskReads

@@ -98,7 +98,7 @@ extension Log {
     }
 
     private mutating func recordDamage(
-        _ parts: [Repairs.Part], _ missingRuns: [Repairs.MissingRun], of number: UInt32, into found: inout FoundDamage
+        _ parts: [Repairs.Part], _ missingRuns: [Repairs.MissingRange], of number: UInt32, into found: inout FoundDamage
     ) {
         let known = repairs.damaged[number]
         markEntries(of: number, parts)
@@ -163,7 +163,7 @@ private struct JournalPositions {
     private let before: [Origin: [UInt64]]
     /// For each journal, the last position read, and how many damaged parts had been found at that point.
     private var last: [Journal: (position: UInt64, parts: Int)] = [:]
-    private(set) var missingRuns: [Repairs.MissingRun] = []
+    private(set) var missingRuns: [Repairs.MissingRange] = []
 
     init(before: [Origin: [UInt64]]) {
         self.before = before
@@ -175,7 +175,7 @@ private struct JournalPositions {
         let lastSeen = last[journal] ?? (before[origin]?[Int(slot.index)] ?? 0, 0)
         if position > lastSeen.position + 1, parts > lastSeen.parts {
             missingRuns.append(
-                Repairs.MissingRun(
+                Repairs.MissingRange(
                     run: AbsentRun(origin: origin, slot: slot, from: lastSeen.position + 1, to: position - 1),
                     parts: lastSeen.parts...parts - 1))
         }

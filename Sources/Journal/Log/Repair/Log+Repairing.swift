@@ -25,7 +25,7 @@ extension Log {
     }
 
     private mutating func addFound(_ record: Record, for number: UInt32) {
-        let cost = RecordRun.cost(of: record)
+        let cost = RecordBuffer.cost(of: record)
         // Limit how much data a peer can make this node buffer. The limit depends on the size of the damaged parts,
         // because the lost records were stored in those parts.
         let room = repairs.damaged[number]!.parts.reduce(Segment.markInterval) { $0 + 8 * $1.range.count }
@@ -111,7 +111,7 @@ extension Log {
         func insert(before sequence: UInt64) {
             while let next = records.first, next.sequence < sequence {
                 pass(to: next.sequence)
-                var writer = ByteWriter(reservingCapacity: RecordRun.cost(of: next.record))
+                var writer = ByteWriter(reservingCapacity: RecordBuffer.cost(of: next.record))
                 next.record.encode(into: &writer)
                 draft.append(next.record, encoded: writer.bytes[...], sequence: next.sequence)
                 records.removeFirst()
@@ -136,7 +136,7 @@ extension Log {
         pass(to: max(last + 1, firstSequence(after: number)))
         let file = draft.encoded()
         try writeLengths(with: draft.segment)
-        try SealedFile.replace(segment.name, with: file, in: storage)
+        try ChecksummedFile.replace(segment.name, with: file, in: storage)
         indexRewritten(draft, placed)
         keepUnavailable(damage, of: number, holes)
         moveToLaterSegments(left, after: number)
@@ -289,7 +289,7 @@ extension Log {
                 left.parts[$0].before > first.after + 1 && left.parts[$0].after + 1 < last.before
             }
             guard let low = locations.first, let high = locations.last else { continue }
-            left.missingRuns.append(Repairs.MissingRun(run: missing.run, parts: low...high, state: .unavailable))
+            left.missingRuns.append(Repairs.MissingRange(run: missing.run, parts: low...high, state: .unavailable))
         }
         repairs.damaged[number] = left
     }

@@ -9,7 +9,7 @@ struct Repairs: Sendable {
     /// The damage in one segment.
     struct Damage: Sendable {
         var parts: [Part]
-        var missingRuns: [MissingRun]
+        var missingRuns: [MissingRange]
         /// The records received from peers, and their total size in bytes.
         var found: [Record] = []
         var foundBytes = 0
@@ -23,7 +23,7 @@ struct Repairs: Sendable {
     }
 
     /// A range of positions in one journal. The records at these positions may have been in damaged parts.
-    struct MissingRun: Sendable {
+    struct MissingRange: Sendable {
         let run: AbsentRun
         /// The first and last damaged part that may have contained these positions.
         let parts: ClosedRange<Int>

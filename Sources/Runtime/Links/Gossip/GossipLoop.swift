@@ -56,7 +56,7 @@ final class GossipLoop {
         helloOpener = HelloOpener(identity: core.identity, channel: .gossip, keys: core.keys)
         // Only the bus carries clients' messages. Gossip therefore accepts a peer whatever its maximum message size is.
         sessions = LinkSessions(
-            identity: core.identity, bound: core.settings.peerLimit, frameLimit: .max, runsPerNode: 2)
+            identity: core.identity, bound: core.settings.peerLimit, frameLimit: .max, sessionsPerNode: 2)
         budget = TokenBucket(
             burst: core.settings.answerBurst, perSecond: core.settings.answerRate, at: LinkClock.now())
     }

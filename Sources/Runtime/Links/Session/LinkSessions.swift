@@ -61,7 +61,7 @@ package struct LinkSessions: Sendable {
     private let frameLimit: Int
     /// Maximum number of sessions per node: 1 on the bus, 2 for gossip. If it is 1, hellos from another process with
     /// this node's own id are refused.
-    private let runsPerNode: Int
+    private let sessionsPerNode: Int
     private var sessions: [NodeID: [Session]] = [:]
     private var lastTicket: UInt64 = 1
     private var defaultTicket: UInt64 = 1
@@ -70,12 +70,12 @@ package struct LinkSessions: Sendable {
     /// - Parameters:
     ///   - bound: maximum number of sessions.
     ///   - frameLimit: maximum size of a received frame in bytes, encrypted.
-    ///   - runsPerNode: maximum number of sessions with one node.
-    package init(identity: LinkIdentity, bound: Int, frameLimit: Int, runsPerNode: Int = 1) {
+    ///   - sessionsPerNode: maximum number of sessions with one node.
+    package init(identity: LinkIdentity, bound: Int, frameLimit: Int, sessionsPerNode: Int = 1) {
         self.identity = identity
         self.bound = bound
         self.frameLimit = frameLimit
-        self.runsPerNode = runsPerNode
+        self.sessionsPerNode = sessionsPerNode
     }
 
     /// The latest session with a node.
@@ -157,7 +157,7 @@ package struct LinkSessions: Sendable {
     /// Checks whether a hello is acceptable at all. Returns the reason if it can never open a session; otherwise nil.
     func refusal(of hello: LinkHello) -> DropReason? {
         if hello.sender.boot == identity.boot { return .reflected }
-        if hello.sender.node == identity.node, runsPerNode == 1 { return .duplicateIdentity }
+        if hello.sender.node == identity.node, sessionsPerNode == 1 { return .duplicateIdentity }
         if identity.versions.common(with: hello.versions) == nil { return .unknownVersion }
         return Self.fits(messageLimit: hello.messageLimit, frameLimit: frameLimit) ? nil : .limitMismatch
     }
@@ -165,7 +165,7 @@ package struct LinkSessions: Sendable {
     /// The challenge value (ticket) that a peer must send back. On the bus, a restarted peer must send back the ticket
     /// of the old session, which its new session replaces.
     private func ticket(for end: LinkEnd) -> UInt64 {
-        (self[end] ?? (runsPerNode == 1 ? self[end.node] : nil))?.ticket ?? defaultTicket
+        (self[end] ?? (sessionsPerNode == 1 ? self[end.node] : nil))?.ticket ?? defaultTicket
     }
 
     private func hello(with session: Session?, firstCounter: UInt64) -> LinkHello {
@@ -199,14 +199,14 @@ package struct LinkSessions: Sendable {
     /// In both cases, the session that has been silent longest is chosen.
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
-        if runsPerNode == 1, let replaced = own.first {
+        if sessionsPerNode == 1, let replaced = own.first {
             // There is no need to change `defaultTicket` to prevent a replay of this hello. The hello echoed the old
             // session's ticket, which becomes invalid when that session is removed.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }
         let candidates: [(end: LinkEnd, heard: UInt64)]
-        if own.count >= runsPerNode {
+        if own.count >= sessionsPerNode {
             candidates = own.map { (LinkEnd(node: node, boot: $0.boot), $0.heard) }
         } else if count >= bound {
             candidates = sessions.flatMap { entry in

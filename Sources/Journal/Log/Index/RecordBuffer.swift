@@ -2,7 +2,7 @@ import DequeModule
 import Model
 
 /// Records ordered by local sequence number. The oldest can be removed from the front.
-struct RecordRun: Sendable {
+struct RecordBuffer: Sendable {
     /// The approximate memory of one record in bytes, without its payload.
     static let overhead = 256
 
