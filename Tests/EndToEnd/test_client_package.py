@@ -1,5 +1,6 @@
 """Tests the JavaScript client as users install it: the npm package, and its React hooks in a browser."""
 
+import gzip
 import json
 import shutil
 import subprocess
@@ -12,6 +13,8 @@ from javascript import FIXTURES, MODULES, Program, needs_chromium, needs_node, n
 
 # The size in bytes that the client's README states: bundled and minified by esbuild with its default settings.
 SIZE_LIMIT = 21_308
+# The goal for the download: see Decisions/ClientSize.md in the documentation.
+GZIP_LIMIT = 10_000
 
 needs_esbuild = pytest.mark.skipif(shutil.which("esbuild") is None, reason="esbuild is missing (Debian: esbuild)")
 needs_typescript = pytest.mark.skipif(
@@ -68,6 +71,7 @@ def test_the_client_stays_small():
     command = ["esbuild", "--bundle", "--format=esm", "--minify", str(ROOT / "Sources/Clients/JavaScript/roost.js")]
     bundle = subprocess.run(command, check=True, capture_output=True, timeout=LIMIT).stdout
     assert 10_000 < len(bundle) <= SIZE_LIMIT
+    assert len(gzip.compress(bundle)) < GZIP_LIMIT
 
 
 @needs_npm
