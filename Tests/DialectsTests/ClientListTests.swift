@@ -2,8 +2,8 @@ import Broker
 import Dialects
 import Testing
 
-/// The first element of each list is invalid. So the error can be about the count only if the list is counted before it
-/// is parsed.
+/// The first element of each list is invalid. If the error complains about the number of elements instead, the list was
+/// counted before it was parsed.
 @Suite("A client's list")
 struct ClientListTests {
     private func names(_ count: Int) -> String {

@@ -79,7 +79,7 @@ struct EventStreamTests {
         #expect(refusal([:], "17")?.contains("Last-Event-ID") == true)
     }
 
-    @Test("writes a shared body and its own ending, and the same bytes for a single receiver")
+    @Test("writes the same bytes whether or not it shares the body of an event with other streams")
     func events() throws {
         let some = try stream(["topics": "chat"]).get()
         _ = some.live([(name("chat"), Cursor([partition: 6]))])
@@ -150,7 +150,7 @@ struct EventStreamTests {
                 == #"data: {"type":"close","code":1008,"reason":"AUTH_EXPIRED: the token has expired"}"# + "\n\n")
     }
 
-    @Test("keeps its id within 4 KiB, and resumes topics that are left out one minute earlier")
+    @Test("keeps its id within 4 KiB, and resumes topics that do not fit from one minute earlier")
     func manyTopics() throws {
         let some = try stream().get()
         let topics = (0..<2_000).map { number in
@@ -170,7 +170,7 @@ struct EventStreamTests {
         #expect(cursors[name("sensors/building-0")] == nil)
     }
 
-    @Test("treats topics without an active subscription as left out")
+    @Test("resumes a topic whose subscription was not active yet like a topic that does not fit into the id")
     func begun() throws {
         let some = try stream(["topics": "chat,other"]).get()
         let request = some.initialRequests()[0]
@@ -185,7 +185,7 @@ struct EventStreamTests {
         }
     }
 
-    @Test("removes the positions of generations that have ended")
+    @Test("removes the old positions of a topic that was deleted and created again")
     func generations() throws {
         let some = try stream(["topics": "chat"]).get()
         _ = some.live([(name("chat"), Cursor([partition: 6]))])
@@ -200,7 +200,7 @@ struct EventStreamTests {
         #expect(cursors == [name("chat"): Cursor([next: 3])])
     }
 
-    @Test("keeps the other positions intact when one grows or ends")
+    @Test("keeps the other positions intact when one position grows or is removed")
     func editedPositions() throws {
         let some = try stream().get()
         let (low, high) = (Cursor([partition: 1]), Cursor([partition: 1_000_000]))

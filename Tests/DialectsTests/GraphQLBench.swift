@@ -4,11 +4,11 @@ import JSON
 import Model
 import Testing
 
-/// Test harness for a conversation at any WebSocket endpoint. Records the requests to the core, and the test supplies
-/// the replies.
+/// Test harness for a conversation at any WebSocket endpoint. It records the requests to the broker, and the test
+/// supplies the replies.
 final class GraphQLBench {
     let conversation: any Dialect
-    /// The requests to the core in order, with their branch.
+    /// The requests to the broker in order, each with its branch (an additional session of the connection).
     private(set) var requests: [(branch: BranchID?, request: Request)] = []
     private(set) var forms: [BranchID: BranchForm] = [:]
 
@@ -130,7 +130,7 @@ let report = StatusReport(
                 isConnected: true)
         ]))
 
-/// All refusals of the core. The `switch` makes the compiler report missing ones.
+/// All refusals of the broker. The `switch` makes the compiler report missing ones.
 let refusals: [Refusal] = {
     let all: [Refusal] = [
         .authenticationRequired, .authenticationFailed("bad"), .authenticationExpired,

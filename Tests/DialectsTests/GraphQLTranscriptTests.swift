@@ -33,7 +33,7 @@ struct GraphQLTranscriptTests {
     }
 
     @Test(
-        "takes a token in either spelling, acknowledges when it is good, and closes with 4403 when it is not",
+        "accepts a valid token in either spelling, and closes the connection with 4403 for an invalid one",
         arguments: ["authorization", "Authorization"])
     func tokens(key: String) {
         for good in [true, false] {
@@ -66,7 +66,7 @@ struct GraphQLTranscriptTests {
     }
 
     @Test(
-        "closes with 4400 what is no message",
+        "closes the connection with 4400 after an invalid message",
         arguments: [
             "nonsense", "[]", #"{"id":"1"}"#, #"{"type":1}"#, #"{"type":"start","id":"1"}"#,
             #"{"type":"subscribe","payload":{"query":"{__typename}"}}"#, #"{"type":"subscribe","id":"1"}"#,
@@ -163,7 +163,7 @@ struct GraphQLTranscriptTests {
         #expect(other.notify(.subscriptionEnded(name("chat"), refusal), BranchID(rawValue: 1)) == expected)
     }
 
-    @Test("sends metrics in the format of the seed")
+    @Test("sends the selected metrics to a metricUpdated subscription")
     func figures() {
         let bench = GraphQLBench().initialised()
         _ = bench.send(

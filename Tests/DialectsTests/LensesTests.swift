@@ -149,7 +149,7 @@ struct LensesTests {
         #expect(texts[0].hasPrefix(#"{"type":"ERROR","data":""#) && texts[0].contains(words), "\(texts)")
     }
 
-    @Test("limits times")
+    @Test("accepts the largest value of max.query.time")
     func longestTime() throws {
         let query = try query(#"{"sql": "SET max.query.time = 1099511627775; SELECT 1", "stats": 100}"#)
         #expect(query.limits.time?.milliseconds == 1_099_511_627_775)
@@ -238,7 +238,7 @@ struct LensesTests {
         #expect(conversation.ends(after: .refused(refusal), to: first.reference))
     }
 
-    @Test("reports every refusal of the core with its code")
+    @Test("reports every refusal of the broker with its code")
     func refusals() throws {
         let request = try ask(#"{"sql": "SELECT 1"}"#)
         for refusal in [

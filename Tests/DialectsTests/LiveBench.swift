@@ -46,7 +46,7 @@ func filter(_ text: String) -> TopicFilter {
     return filter
 }
 
-/// A message at offset 7, of 2026-01-31T12:00:00.250Z.
+/// A message at offset 7, published at 2026-01-31T12:00:00.250Z.
 func message(
     _ payload: String, key: String? = nil, user: String = "", messageID: String? = nil
 ) -> Sequenced {

@@ -51,7 +51,7 @@ struct LiveReadingTests {
     }
 
     @Test(
-        "topics with three keys, as a comma-separated list or an array",
+        "topics under any of three attribute names, as a comma-separated list or an array",
         arguments: [
             #"{"topicName":"a,b/+"}"#, #"{"topic":["a","b/+"]}"#, #"{"name":"a,b/+"}"#,
             #"{"topic":null,"name":"a,b/+"}"#,

@@ -33,7 +33,7 @@ struct LiveRequestTests {
     }
 
     @Test(
-        "are refused if an attribute is missing or invalid, with its name",
+        "are refused if an attribute is missing or invalid, and the error names the attribute",
         arguments: [
             (#"{"method":"request","attributes":{"topicName":"a"}}"#, #"\"message\""#),
             (#"{"method":"request","attributes":{"message":1}}"#, #"\"topicName\""#),
@@ -54,7 +54,7 @@ struct LiveRequestTests {
         #expect(bench.refusal(message)?.contains(words) == true)
     }
 
-    @Test("are sent to the responder and the requester, and then the end of the replies")
+    @Test("are sent to the responder and the requester, followed by the end of the replies")
     func writes() {
         let notice = RequestNotice(topic: name("a"), replyTo: 36, user: "ann", payload: Array("{ }".utf8))
         #expect(
@@ -78,7 +78,7 @@ struct LiveRequestTests {
         )
     }
 
-    @Test("in a batch are forwarded at once, and only the end is part of the batch")
+    @Test("in a batch are forwarded at once, and only the final response is part of the batch's response")
     func batch() {
         let requests = bench.ask(
             #"{"id":1,"method":"batch","attributes":{"messages":["#

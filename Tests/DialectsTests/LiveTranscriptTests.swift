@@ -55,7 +55,7 @@ struct LiveTranscriptTests {
     }
 
     @Test(
-        "data in base64 where the client wants it, and under another encoding",
+        "data in base64 if the client asks for it, and does not share those bytes with other clients",
         arguments: [
             (#""M""#, "Ik0i"), ("12", "MTI="), ("7", "Nw=="), ("true", "dHJ1ZQ=="),
         ])
@@ -180,7 +180,7 @@ struct LiveTranscriptTests {
                 + #""expires_at":"2026-01-31T12:00:00.250Z"}}"#)
     }
 
-    @Test("at most the limit of responses for all incomplete batches")
+    @Test("errors in place of results once incomplete batches have buffered 16 MiB")
     func largeBatches() {
         let item = message("\"" + String(repeating: "x", count: 1 << 20) + "\"")
         var waiting: [Request] = []

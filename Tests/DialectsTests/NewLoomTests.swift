@@ -107,7 +107,7 @@ struct NewLoomTests {
                 == #"{"type":"event","event":"moved","chat_id":5,"data":1}"#)
     }
 
-    @Test("creates a chat that does not exist, and reports once if it may not")
+    @Test("creates a chat that does not exist, and reports once if that is not allowed")
     func creates() {
         let conversation = open()
         let request = ask(conversation, #"{"type":"message","content":"a","chat_id":1}"#)[0]
@@ -243,7 +243,7 @@ struct NewLoomTests {
         #expect(view?["message"]?.string?.hasPrefix("Invalid message format: ") == true)
     }
 
-    @Test("reports every refusal of the core with one of NewLoom's error codes")
+    @Test("reports every refusal of the broker with one of NewLoom's error codes")
     func errors() {
         let topic = name("chat/5")
         let table: [(Refusal, String)] = [

@@ -39,7 +39,7 @@ struct PusherConversationTests {
 @Suite("A node's Pusher webhooks")
 struct PusherWebhookTests {
     enum Step: Sendable {
-        /// The living peers. This node is 2, and lower numbers have run longer.
+        /// The living peers. This node has the number 2, and a lower number means an older node.
         case peers([UInt64])
         /// The channel's number of subscriptions changes because of a client of node 1.
         case count(Int, since: Int64 = 0)
@@ -52,11 +52,12 @@ struct PusherWebhookTests {
         ([.count(1), .count(0), .seconds(3)], ["channel_occupied", "channel_vacated"]),
         // A client that returns in time is not reported.
         ([.count(1), .count(0), .seconds(2), .count(1), .seconds(9)], ["channel_occupied"]),
-        // Only the oldest node sends. The next one takes over, but not what happened before it started.
+        // Only the oldest node sends webhooks. When it is gone, the next oldest takes over, but does not report changes
+        // from before its own start.
         ([.peers([1, 3]), .count(1), .seconds(9)], []),
         ([.peers([1, 3]), .count(1), .seconds(9), .peers([3]), .seconds(1)], ["channel_occupied"]),
         ([.peers([1]), .count(1, since: -1), .peers([]), .seconds(1)], []),
-        // After a partition, the node corrects what it has reported.
+        // After a network partition, the node corrects what it has reported.
         (
             [.peers([1]), .count(1, since: -1), .peers([]), .count(0), .seconds(3)]
                 + [.peers([1]), .count(1, since: -1), .seconds(1)],

@@ -309,7 +309,7 @@ struct RustyDBTranscriptTests {
                     answer += String(decoding: text, as: UTF8.self)
                 }
             }
-            // Answered results are removed from the buffer, so the second batch has the full limit again.
+            // A result leaves the buffer when it is sent, so the second batch can use the whole limit again.
             #expect(answer.utf8.count > 15 << 20 && answer.utf8.count < 17 << 20)
             #expect(answer.contains("larger than 16 MiB"))
         }

@@ -37,7 +37,7 @@ struct ContainerTests {
         #expect(original.value == [1] && copy.value == [1, 2])
     }
 
-    @Test("heads advance like a cursor", arguments: [1, 2, 40] as [UInt64])
+    @Test("the heads of a topic's partitions advance like a cursor", arguments: [1, 2, 40] as [UInt64])
     func heads(partitionCount: UInt64) {
         var random = RandomSource(seed: 1)
         var (heads, cursor) = (Heads(), Cursor())

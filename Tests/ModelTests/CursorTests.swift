@@ -34,7 +34,7 @@ struct CursorTests {
             origin: Origin(node: NodeID(rawValue: node), epoch: Epoch(rawValue: number)), generation: generation)
     }
 
-    @Test("can mark all runs of a node up to a certain one as complete with one entry")
+    @Test("can use one entry to mark all processes of a node up to a given one as complete")
     func completeRuns() throws {
         var cursor = Cursor([run(1): 4, run(2): 7, run(4): 2, run(1, of: 2): 9])
         cursor.advance(run(3), to: Cursor.completeOffset)
@@ -48,7 +48,7 @@ struct CursorTests {
         #expect(Cursor(Dictionary(uniqueKeysWithValues: cursor.sorted.map { ($0.partition, $0.offset) })) == cursor)
     }
 
-    @Test("with such an entry continues with later runs, and never moves backward")
+    @Test("that marks earlier processes as complete still advances for later ones, and never moves backward")
     func laterRuns() {
         var cursor = Cursor([run(3): Cursor.completeOffset])
         cursor.advance(run(2), to: 5)
@@ -114,7 +114,7 @@ struct HybridClockTests {
 
 @Suite("A version vector")
 struct VersionVectorTests {
-    @Test("has the same digest for the same journals in any order, and another one for others")
+    @Test("has the same digest for the same journals in any order, and a different digest for different journals")
     func digest() {
         var random = RandomSource(seed: 3)
         for _ in 0..<200 {

@@ -10,7 +10,8 @@ struct ForgottenNamesTests {
 
     private static let names = ["a", "b", "c"]
 
-    /// Creations, changes and deletions of a few topics, some of the deletions by fingerprint.
+    /// Creations, changes and deletions of a few topics. Some deletions name the topic only by its fingerprint (a hash
+    /// of its name).
     private static func changes(_ random: inout RandomSource, count: Int) throws -> [Change] {
         try (0..<count).map { index in
             let name = try TopicName(names.randomElement(using: &random)!)
@@ -50,7 +51,7 @@ struct ForgottenNamesTests {
         return registry
     }
 
-    @Test("comes out the same wherever among the changes it is told to")
+    @Test("reaches the same state wherever the purge comes among the changes")
     func lattice() throws {
         for seed in 1...500 as ClosedRange<UInt64> {
             var random = RandomSource(seed: seed)
@@ -62,7 +63,7 @@ struct ForgottenNamesTests {
         }
     }
 
-    @Test("has the same topics as one that keeps the names, and creates the next ones in the same generations")
+    @Test("has the same topics as a registry that keeps the names, and gives new topics the same generations")
     func sameTopics() throws {
         for seed in 1...500 as ClosedRange<UInt64> {
             var random = RandomSource(seed: seed)
@@ -76,7 +77,7 @@ struct ForgottenNamesTests {
         }
     }
 
-    @Test("is the same after it was retold to a node that knows nothing, or written and read back")
+    @Test("is the same after it is sent to a new node, or encoded and decoded")
     func retold() throws {
         for seed in 1...200 as ClosedRange<UInt64> {
             var random = RandomSource(seed: seed)
@@ -95,7 +96,7 @@ struct ForgottenNamesTests {
         }
     }
 
-    @Test("deletes a topic of which another node knows only that it was deleted")
+    @Test("deletes a topic when it receives only the fingerprint of the deleted name")
     func deletedByFingerprint() throws {
         let name = try TopicName("a")
         var registry = Registry()
@@ -124,7 +125,7 @@ struct ForgottenNamesTests {
         #expect(registry.liveCount == names.count && registry.forgottenCount == 0)
     }
 
-    @Test("takes the first 96 bits of SHA-256 for a fingerprint")
+    @Test("uses the first 96 bits of SHA-256 as a fingerprint")
     func fingerprint() throws {
         let expected: [(name: String, high: UInt64, low: UInt32)] = [
             ("abc", 0xba78_16bf_8f01_cfea, 0x4141_40de),

@@ -3,7 +3,7 @@ import Testing
 
 @Suite("The former readers of a private row")
 struct FormerReadersTests {
-    @Test("never include a stranger, however often the readers change")
+    @Test("never include a user who was not a reader, however often the readers change")
     func overflow() {
         var former = FormerReaders.nobody
         for version in 0..<5 {

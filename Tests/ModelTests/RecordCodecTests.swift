@@ -93,7 +93,7 @@ struct RecordCodecTests {
         }
     }
 
-    @Test("is refused with the last possible number or generation")
+    @Test("is refused if a position or generation is too large to have a successor")
     func ends() throws {
         let (origin, name) = (Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 2)), try TopicName("news"))
         func read(position: UInt64 = 1, seen: UInt64 = 0, generation: UInt32 = 1) throws {

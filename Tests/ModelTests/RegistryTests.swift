@@ -58,7 +58,7 @@ struct RegistryTests {
         }
     }
 
-    @Test("shares a definition with another registry only if they agree on it")
+    @Test("shares a topic definition in memory with another registry only if both definitions are equal")
     func sharing() throws {
         for seed in 1...200 as ClosedRange<UInt64> {
             var random = RandomSource(seed: seed)

@@ -151,7 +151,7 @@ struct ScheduleTests {
         #expect(registry.liveSchedules.map(\.id) == ["q", "s"])
     }
 
-    @Test("is limited per cluster and user, and counts for 30 days after its removal")
+    @Test("is limited per cluster and per user, and its id counts toward a limit for 30 days after its removal")
     func limits() throws {
         var registry = Registry()
         var count: UInt64 = 0

@@ -25,7 +25,7 @@ struct TimeTests {
         #expect(year9999 - today == .milliseconds(251_602_300_799_000))
     }
 
-    @Test("more than 292 years apart have an exact distance in milliseconds and the largest one in nanoseconds")
+    @Test("more than 292 years apart have an exact distance in milliseconds, and a saturated one in nanoseconds")
     func durations() {
         let long = year9999 - today
         #expect(long.milliseconds == 251_602_300_799_000)

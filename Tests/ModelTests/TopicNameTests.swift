@@ -3,7 +3,7 @@ import Testing
 
 @Suite("A topic's name")
 struct TopicNameTests {
-    @Test("gives the name of its dead-letter topic, and can be read from it")
+    @Test("gives the name of its dead-letter topic, and can be derived from that name")
     func deadLetters() throws {
         let name = try TopicName("a/b")
         let letters = try #require(name.deadLetters)

@@ -10,7 +10,7 @@ struct ClientScenarios {
         topics = try (0..<3).map { try TopicName("room/\($0)") }
     }
 
-    @Test("receive messages on one node from a topic created on another and published to on a third")
+    @Test("can create a topic on one node, publish on a second, and receive the messages on a third")
     func threeNodes() {
         SimulationSeeds.run { world in
             world.startCluster(of: 3, settings(loops: 2))
@@ -118,8 +118,8 @@ struct ClientScenarios {
             world.network.conditions = .poor
             for topic in topics {
                 world.create(topic, on: Int.random(in: 0..<3, using: &world.random))
-                // Publish on every node as soon as it knows the topic, so that a message can arrive on another node
-                // before the creation.
+                // Publish on each node as soon as it knows the topic. A message can then reach another node before the
+                // record that creates the topic.
                 for _ in 0..<60 {
                     for node in 0..<3 {
                         world.publish("\(topic)-\(node)-\(world.now.nanoseconds)", to: topic, on: node)

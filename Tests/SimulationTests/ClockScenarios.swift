@@ -51,8 +51,8 @@ struct ClockScenarios {
             for topic in topics { world.create(topic, on: 2) }
             world.run(for: .seconds(1))
             world.load(topics, for: .seconds(1), named: "before")
-            // Nodes have stored records with future times. After a restart, their own clocks must not continue from
-            // there.
+            // The nodes have stored records with times in the future. After a restart, their clocks must not continue
+            // from those times.
             for node in world.nodes { node.stop(.powerLost) }
             for node in world.nodes { node.start() }
             world.load(topics, for: .seconds(1), named: "after")

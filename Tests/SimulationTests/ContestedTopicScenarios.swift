@@ -16,8 +16,8 @@ struct ContestedTopicScenarios {
         SimulationSeeds.run { world in
             var settings = VirtualNode.Settings()
             settings.loops = 2
-            // Publish more messages than the ring buffer holds, so that it drops those from the time when the topic was
-            // on disk.
+            // Publish more messages than the ring buffer holds. The buffer then drops the messages from the time when
+            // the topic was on disk.
             settings.log.ringMessages = 8
             world.startCluster(of: 3, settings)
             world.watchBounds()

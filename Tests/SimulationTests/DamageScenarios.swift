@@ -39,7 +39,7 @@ struct DamageScenarios {
         }
     }
 
-    @Test("are repaired from peers when they were damaged before the node started, including its own records")
+    @Test("are repaired from peers if the damage happened before the node started, even for the node's own records")
     func starting() {
         SimulationSeeds.run { world in
             start(&world.random, world)
@@ -123,7 +123,7 @@ struct DamageScenarios {
         return world.recoverAndCheck() + world.differentHistories(of: topics) + lostMessages(world)
     }
 
-    /// Gaps in a node's history, although another node had all messages.
+    /// The gaps in each node's history. Any gap is an error, because another node had all messages.
     private func lostMessages(_ world: World) -> [String] {
         world.nodes.compactMap(\.process).flatMap { process in
             topics.compactMap { topic in

@@ -89,7 +89,7 @@ struct GroupScenarios {
         }
     }
 
-    @Test("do not redeliver messages acknowledged after an unfinished one, although nodes restart")
+    @Test("do not redeliver acknowledged messages that follow an unacknowledged one, even if nodes restart")
     func longJobs() {
         SimulationSeeds.run { world in
             var settings = VirtualNode.Settings()

@@ -10,7 +10,7 @@ struct MemoryScenarios {
         topic = try TopicName("cursor/positions")
     }
 
-    @Test("reach every subscriber once its subscription is acknowledged, and no node without subscribers")
+    @Test("reach every subscriber once its subscription is acknowledged, and skip nodes without subscribers")
     func interest() {
         SimulationSeeds.run { world in
             world.startCluster(of: 4)
@@ -150,8 +150,9 @@ extension World {
         return clients
     }
 
-    /// Waits until every client has received every message or a gap for it. Returns the clients that have not, and
-    /// messages that a client has missed although their node still has them.
+    /// Waits until every client has received each message or a gap for it.
+    ///
+    /// - Returns: the clients that are still behind, and the messages that a client missed although its node has them.
     fileprivate func behind(_ clients: [VirtualClient], of topic: TopicName, within limit: Duration) -> [String] {
         let heads = { self.nodes.compactMap { $0.process?.ownHead(of: topic) } }
         _ = run(atMost: limit) {

@@ -9,7 +9,7 @@ struct MixedScenario {
     }
 }
 
-/// Tests the simulation itself: does it find bugs? The bugs are planted in the simulator, so the program needs no
+/// Tests whether the simulation finds bugs. The bugs are planted in the simulator, so the real program needs no
 /// switches for them.
 @Suite("A planted bug")
 struct PlantedBugs {

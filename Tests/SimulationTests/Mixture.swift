@@ -19,7 +19,7 @@ struct Mixture {
     /// Jobs and requests. Only every tenth seed has them, because they make a run longer.
     private let workClients: WorkClients?
 
-    /// How long faults can start.
+    /// Faults start only during this period.
     private static let duration: Duration = .seconds(4)
 
     init(in world: World) throws {
@@ -156,8 +156,8 @@ struct Mixture {
             + behind(tolerant) + sessionLeaks + tableClients.differences
     }
 
-    /// Clients resume after the nodes have agreed on the ended runs, so their cursors are short. Then a node restarts,
-    /// and the clients resume on other nodes with these cursors.
+    /// Tests short cursors. Once the nodes agree on the records of all ended processes, the clients resume and get
+    /// shorter cursors. Then a node restarts, and the clients resume on other nodes with these cursors.
     private func resumeAgain(_ clients: [VirtualClient]) {
         world.run(for: .seconds(3))
         for client in clients { client.move() }

@@ -4,7 +4,7 @@ import Testing
 
 @Suite("A cluster that forgets the names of deleted topics")
 struct PurgeScenarios {
-    /// Small segments, so that logs soon lack the records of creations or of deletions.
+    /// Uses small segments, so that logs soon drop the records that created or deleted topics.
     private static func settings(_ world: World) -> VirtualNode.Settings {
         var settings = VirtualNode.Settings()
         settings.log.segmentBytes = 4_096
@@ -14,7 +14,7 @@ struct PurgeScenarios {
         return settings
     }
 
-    /// What is wrong with what nodes know of deleted topics.
+    /// The errors in the nodes' information about deleted topics.
     private static func broken(_ world: World, deleted: [TopicName], live: [TopicName]) -> [String] {
         world.nodes.compactMap(\.process).flatMap { process in
             var broken: [String] = []
@@ -30,7 +30,7 @@ struct PurgeScenarios {
         }
     }
 
-    @Test("has no deleted topic back, whoever was away, restarted, or is new")
+    @Test("never brings a deleted topic back, even if nodes were down, have restarted, or are new")
     func absentMembers() throws {
         let lasting = try TopicName("lasting")
         let jobs = try (0..<12).map { try TopicName("job/\($0)") }
@@ -42,7 +42,7 @@ struct PurgeScenarios {
             world.run(for: .seconds(1))
             world.load(jobs + [lasting], for: .milliseconds(300), named: "old")
             world.run(for: .seconds(1))
-            // This node has every topic, and is away when they are deleted.
+            // This node has every topic, and is down while they are deleted.
             let absent = Int.random(in: 0..<3, using: &world.random)
             world.nodes[absent].stop(VirtualNode.End.allCases.randomElement(using: &world.random)!)
             let others = [0, 1, 2].filter { $0 != absent }
@@ -55,7 +55,7 @@ struct PurgeScenarios {
             world.load([lasting], for: .milliseconds(500), named: "later")
             world.run(for: .seconds(1))
             world.compact()
-            // A restart reads what is left of the log; now and then the node with the purge goes first.
+            // After a restart, a node reads what is left of its log. Sometimes the absent node returns first.
             let restarted = others.randomElement(using: &world.random)!
             world.nodes[restarted].stop(VirtualNode.End.allCases.randomElement(using: &world.random)!)
             if world.random.chance(0.5) { world.nodes[absent].start() }
@@ -67,7 +67,7 @@ struct PurgeScenarios {
         }
     }
 
-    @Test("shows nothing of the old topic in one that is created again, on whichever sides of a partition")
+    @Test("shows no old messages in a topic that is created again, on either side of a partition")
     func createdAgain() throws {
         let (lasting, again) = (try TopicName("lasting"), try TopicName("again"))
         SimulationSeeds.run { world in
@@ -80,7 +80,7 @@ struct PurgeScenarios {
             world.run(for: .seconds(1))
             world.destroy(again, on: 2)
             world.run(for: .seconds(1))
-            // The purge reaches one side only, and the topic is created on both.
+            // The purge reaches only one side of the network partition, and the topic is created on both sides.
             world.split()
             world.purge(on: Int.random(in: 0..<3, using: &world.random))
             world.run(for: .milliseconds(Int64.random(in: 0...500, using: &world.random)))

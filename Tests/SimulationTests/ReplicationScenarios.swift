@@ -76,7 +76,8 @@ struct ReplicationScenarios {
             world.create(topics[0], on: 0)
             world.run(for: .seconds(1))
             let lonely = Int.random(in: 0..<3, using: &world.random)
-            // Cut it off completely, or leave a third node that reaches both sides, so that membership still works.
+            // Either cut the node off completely, or leave a third node that reaches both sides, so that membership
+            // still works.
             let others = [1, 2].map { (lonely + $0) % 3 }.prefix(world.random.chance(0.5) ? 1 : 2)
             for other in others {
                 world.network.cut(from: lonely, to: other)
@@ -220,7 +221,7 @@ struct ReplicationScenarios {
             world.run(for: .milliseconds(Int.random(in: 0...4_000, using: &world.random)))
             if world.random.chance(0.5) { world.split() }
             world.load(topics, for: .milliseconds(500), named: "apart")
-            // The removed node may already be back before it can learn of its removal.
+            // Sometimes the node restarts before it can learn of its removal.
             if world.random.chance(0.4) { victim.start() }
             world.run(for: .milliseconds(Int.random(in: 0...2_000, using: &world.random)))
             let others = world.nodes.filter { $0.index != victim.index }

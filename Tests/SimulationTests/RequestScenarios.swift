@@ -56,7 +56,7 @@ struct RequestScenarios {
             if hasThird { clients.join(on: 2) }
             world.run(for: .seconds(2))
             world.cutPair(0, 1, oneWay: world.random.chance(0.3))
-            // Some requests are sent before the cut is detected. They may have arrived.
+            // These requests are sent before the nodes detect the cut, so they may have reached a responder.
             let early = Set(clients.ask(10, on: 0))
             world.run(for: .seconds(10))
             var late: Set<String> = []

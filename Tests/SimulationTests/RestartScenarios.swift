@@ -24,7 +24,7 @@ struct RestartScenarios {
                 world.publishRandomly(clients, topics, for: .milliseconds(300))
                 node.start()
                 world.publishRandomly(clients, topics, for: .milliseconds(300))
-                // Sometimes the nodes agree on the ended runs before the next restart.
+                // Sometimes this pause is long enough for the nodes to agree on the records of all ended processes.
                 world.run(for: .seconds(Int64.random(in: 0...5, using: &world.random)))
                 clients.randomElement(using: &world.random)!.move()
             }
@@ -35,7 +35,8 @@ struct RestartScenarios {
         }
     }
 
-    /// Clients whose cursors have more than two entries per node: the current run, and one entry for all earlier ones.
+    /// Clients whose cursors have more than two entries per node. Two are enough: one for the node's current process,
+    /// and one for all its earlier processes.
     private func large(_ clients: [VirtualClient], _ topics: [TopicName], nodes: Int) -> [String] {
         clients.filter { !$0.keepsEveryEntry }.flatMap { client in
             topics.compactMap { topic in

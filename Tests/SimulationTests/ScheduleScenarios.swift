@@ -44,7 +44,7 @@ struct ScheduleScenarios {
             }
             var problems = world.recoverAndCheck()
             let sorted = dues.sorted()
-            // There must be a run for every second between the first and the last.
+            // The schedule must have fired in every second between its first and its last firing.
             for (one, next) in zip(sorted, sorted.dropFirst()) where next - one != 1_000 {
                 problems.append("nothing was fired between \(one) and \(next)")
             }

@@ -2,17 +2,17 @@ import Foundation
 import Simulator
 import Testing
 
-/// Selects the seeds that the scenarios run with.
+/// Selects the random seeds that the scenarios run with.
 ///
-/// `ROOST_SIMULATION_SEEDS` sets their number and `ROOST_SIMULATION_FIRST` the first one (default 1). The default
-/// number is ``directed`` for a scenario with one kind of fault and ``mixed`` for the mixture. `ROOST_SEED` selects a
-/// single seed.
+/// `ROOST_SIMULATION_SEEDS` sets the number of seeds, and `ROOST_SIMULATION_FIRST` sets the first seed (default 1). The
+/// default number is ``directed`` for a scenario with one kind of fault, and ``mixed`` for the scenario that mixes all
+/// faults. `ROOST_SEED` selects a single seed.
 enum SimulationSeeds {
     /// The number of seeds for a scenario with one kind of fault.
     static let directed: UInt64 = 20
-    /// The number of seeds for the mixture of all faults.
+    /// The number of seeds for the scenario that mixes all faults.
     static let mixed: UInt64 = 500
-    /// The mixture's seeds are split into this many test cases, which run in parallel.
+    /// The seeds of the mixed scenario are split into this many test cases, which run in parallel.
     static let shares = 16
 
     private static let environment = ProcessInfo.processInfo.environment
@@ -32,7 +32,7 @@ enum SimulationSeeds {
         }
     }
 
-    /// Runs one part of the mixture's seeds.
+    /// Runs the mixed scenario with one share of its seeds.
     static func run(share: Int, _ scenario: (World) throws -> [String]) rethrows {
         for seed in seeds(otherwise: mixed) where seed % UInt64(shares) == UInt64(share) {
             guard try isSound(seed, scenario) else { return }

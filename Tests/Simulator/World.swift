@@ -19,7 +19,7 @@ package final class World {
     package var checksReplicas = false
     /// Whether nodes may send a record before its predecessors. Only a node with a deliberate bug does that.
     package var allowsEarlyRecords = false
-    /// Limits that were exceeded.
+    /// Descriptions of the limits that were exceeded.
     package var exceeded: [String] = []
     private var queue = EventQueue()
     private var chance: RandomSource

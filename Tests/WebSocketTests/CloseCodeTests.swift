@@ -9,7 +9,7 @@ struct CloseCodeTests {
     }
 
     @Test(
-        "is not allowed in a close frame",
+        "is not allowed in a close frame if it is reserved or out of range",
         arguments: [0, 999, 1004, 1005, 1006, 1015, 1016, 2999, 5000, 65535] as [UInt16])
     func reserved(code: UInt16) {
         #expect(!CloseCode(rawValue: code).isAllowedInFrame)

@@ -87,7 +87,7 @@ struct CompressedMessageTests {
         #expect(outcome.violation?.code == .invalidPayload)
     }
 
-    @Test("is refused without an agreement, and so is its bit in continuations and control frames")
+    @Test("is refused if compression was not negotiated, and so is the RSV1 bit in continuation and control frames")
     func reservedBit() {
         let hello = message([0xF2, 0x48, 0xCD, 0xC9, 0xC9, 0x07, 0x00])
         #expect(outcome(of: hello).violation == .reservedBits)
@@ -145,7 +145,7 @@ struct CompressedMessageTests {
     @Test("from our server can be decompressed with the agreed window", arguments: 0..<6 as Range<UInt64>)
     func windows(seed: UInt64) {
         var random = RandomSource(seed: seed)
-        // For a window of 8 bits, the test decompresses with only 256 bytes of memory.
+        // With a window of 8 bits, the decompressor can refer back only 256 bytes.
         for (window, bits) in [(DeflateWindow.standard, 12), (.narrow, 9), (.narrow, 8)] as [(DeflateWindow, Int32)] {
             var deflater = Deflater(window: window)
             for round in 0..<10 {
@@ -297,7 +297,7 @@ struct CompressedMessageTests {
         return bytes.withUnsafeMutableBufferPointer { source in
             stream.next_in = source.baseAddress
             stream.avail_in = UInt32(source.count)
-            // Small pieces, so that references can only be resolved from the window.
+            // Use a small output buffer, so that zlib must resolve back-references from its window.
             var piece = [UInt8](repeating: 0, count: 64)
             while true {
                 let code = piece.withUnsafeMutableBufferPointer { target in

@@ -48,7 +48,7 @@ struct FramePropertyTests {
         }
     }
 
-    /// Returns random valid frames from the peer of `role`, and their events.
+    /// Returns random valid frames that an endpoint with this `role` could receive, and the events that they cause.
     private func conversation(_ random: inout RandomSource, for role: Role) -> ([UInt8], [MessageEvent]) {
         var bytes: [UInt8] = []
         var events: [MessageEvent] = []

@@ -37,7 +37,7 @@ struct GossipPacketTests {
         return (receiver, packets)
     }
 
-    @Test("cut short anywhere is refused and changes nothing")
+    @Test("that is truncated anywhere is refused and changes nothing")
     func truncated() throws {
         let (receiver, packets) = try Self.transcript()
         let now = Self.start + .seconds(3)
@@ -58,7 +58,7 @@ struct GossipPacketTests {
         }
     }
 
-    @Test("changed at random never crashes the reader, and grows nothing past its bound")
+    @Test("with random changes never crashes the receiver or makes it exceed a limit")
     func mutated() throws {
         var settings = MembershipSettings()
         settings.maximumMembers = 8
@@ -95,7 +95,7 @@ struct GossipPacketTests {
         #expect(malformed > 1_000 && malformed < 29_000)
     }
 
-    @Test("of another version is refused with both versions named")
+    @Test("with an unknown version is refused, and the error names both versions")
     func version() throws {
         var membership = try Self.membership(2)
         var effects: [MembershipEffect] = []
@@ -105,7 +105,7 @@ struct GossipPacketTests {
         #expect(membership.counters.packetsMalformed == 1)
     }
 
-    @Test("longer than 1,200 bytes is refused unread")
+    @Test("longer than 1,200 bytes is refused without being parsed")
     func tooLong() throws {
         var membership = try Self.membership(2)
         var effects: [MembershipEffect] = []
@@ -115,7 +115,7 @@ struct GossipPacketTests {
         #expect(effects == [.malformed(.invalid("packet length"), from: NodeID(rawValue: 1))])
     }
 
-    @Test("holds the largest record in a ping")
+    @Test("has room for a ping with the largest member record")
     func largest() throws {
         let host = String(repeating: "h", count: 105)
         let hostPort = HostPort(host: host, port: 7336)
@@ -146,7 +146,7 @@ struct GossipPacketTests {
     }
 
     @Test(
-        "describes a member only within its bounds",
+        "is refused if a member's fields exceed their limits",
         arguments: [
             ("name", String(repeating: "n", count: 65), "h", UInt16(1), 1),
             ("host", "n", String(repeating: "h", count: 254), 1, 1),
@@ -163,7 +163,7 @@ struct GossipPacketTests {
         }
     }
 
-    @Test("of a member too many is not taken up, is counted, and starts no endless exchange")
+    @Test("from a member above the member limit is refused and counted, and causes no endless exchange")
     func full() throws {
         var settings = MembershipSettings()
         settings.maximumMembers = 4

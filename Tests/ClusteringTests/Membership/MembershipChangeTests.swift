@@ -4,7 +4,7 @@ import Testing
 
 @Suite("Membership")
 struct MembershipChangeTests {
-    @Test("rejoins by itself after a partition, and nobody is lost")
+    @Test("recovers by itself after a partition, and loses no member")
     func heals() throws {
         for seed in UInt64(1)...20 {
             let network = VirtualNetwork(seed: seed)
@@ -30,7 +30,7 @@ struct MembershipChangeTests {
     }
 
     @Test(
-        "takes a killed node back within a second, at the same address or another", arguments: ["10.0.0.3", "10.0.9.9"])
+        "lets a killed node rejoin within a second, at its old or a new address", arguments: ["10.0.0.3", "10.0.9.9"])
     func restarts(host: String) throws {
         for seed in UInt64(1)...20 {
             let network = VirtualNetwork(seed: seed)
@@ -45,7 +45,7 @@ struct MembershipChangeTests {
         }
     }
 
-    @Test("takes back a node that has long been dead")
+    @Test("accepts a node again that has been dead for a long time")
     func restartsLate() throws {
         let network = VirtualNetwork(seed: 1)
         try network.startCluster(of: 3)
@@ -57,7 +57,7 @@ struct MembershipChangeTests {
         #expect(network.run(for: .milliseconds(200)) { network.agrees })
     }
 
-    @Test("finds nodes again that were all killed and come back elsewhere, through the seed")
+    @Test("uses the seed to find nodes that were all killed and restarted at new addresses")
     func restartsWhole() throws {
         let network = VirtualNetwork(seed: 7)
         try network.startCluster(of: 3)
@@ -70,7 +70,7 @@ struct MembershipChangeTests {
         #expect(network.run(for: .seconds(2)) { network.agrees })
     }
 
-    @Test("greets a silent seed every second while it is alone, says so, and finds it when it comes up")
+    @Test("of a lone node greets a silent seed every second, reports the silence, and finds the seed once it starts")
     func loneliness() throws {
         let network = VirtualNetwork(seed: 3)
         try network.start(node: 2, seeds: [VirtualNetwork.seed])
@@ -84,7 +84,7 @@ struct MembershipChangeTests {
         #expect(network.processes[0].isolations.count == 2)
     }
 
-    @Test("agrees again within 2 s of the end of a partition, however long it was")
+    @Test("converges within 2 s after a partition ends, however long it lasted")
     func heal() throws {
         for seed in UInt64(1)...20 {
             let network = VirtualNetwork(seed: seed)
@@ -97,7 +97,7 @@ struct MembershipChangeTests {
         }
     }
 
-    @Test("finds a seed that comes up long after it was first greeted, and pauses between greetings grow to 5 s")
+    @Test("finds a seed that starts late, while the pauses between greetings grow to 5 s")
     func lateSeed() throws {
         let network = VirtualNetwork(seed: 3)
         try network.start(node: 2)
@@ -110,7 +110,7 @@ struct MembershipChangeTests {
         #expect(network.run(for: .seconds(6)) { network.agrees })
     }
 
-    @Test("does not greet itself for ever when its own address is a seed")
+    @Test("stops greeting a seed that is the node's own address")
     func ownAddress() throws {
         let network = VirtualNetwork(seed: 3)
         try network.start(node: 1, seeds: [VirtualNetwork.seed])
@@ -119,7 +119,7 @@ struct MembershipChangeTests {
         #expect(network.processes[0].conflict == nil)
     }
 
-    @Test("holds a node that announced its stop to be away, and never dead")
+    @Test("marks a node that announced its shutdown as away, and never as dead")
     func away() throws {
         for seed in UInt64(1)...20 {
             let network = VirtualNetwork(seed: seed)
@@ -140,7 +140,7 @@ struct MembershipChangeTests {
         }
     }
 
-    @Test("does not look for a node that was removed, and turns away whoever comes in its name")
+    @Test("does not contact a removed node, and rejects any process that uses its id")
     func removes() throws {
         for seed in UInt64(1)...20 {
             let network = VirtualNetwork(seed: seed)
@@ -160,7 +160,7 @@ struct MembershipChangeTests {
         }
     }
 
-    @Test("lets a removed node know that lives on the other side of a partition, once that heals")
+    @Test("tells a node that was removed during a partition about its removal when the partition ends")
     func removesAcrossPartition() throws {
         for seed in UInt64(1)...20 {
             let network = VirtualNetwork(seed: seed)
@@ -192,7 +192,7 @@ struct MembershipChangeTests {
         for index in 0..<4 { #expect(network.state(of: 3, at: index) == .left) }
     }
 
-    @Test("kills nobody whose process stands still for up to 1.5 s again and again", arguments: [500, 1_500])
+    @Test("does not declare a node dead whose process repeatedly stalls for up to 1.5 s", arguments: [500, 1_500])
     func stalls(milliseconds: Int) throws {
         for seed in UInt64(1)...10 {
             let network = VirtualNetwork(seed: seed)
@@ -209,7 +209,7 @@ struct MembershipChangeTests {
         }
     }
 
-    @Test("a process that stood still for a minute doubts nobody when it wakes")
+    @Test("suspects no other member after its own process has stalled for a minute")
     func longStall() throws {
         for seed in UInt64(1)...10 {
             let network = VirtualNetwork(seed: seed)
@@ -228,7 +228,7 @@ struct MembershipChangeTests {
         }
     }
 
-    @Test("costs a node of a cluster of 50 about what it costs one of 5")
+    @Test("costs each node about the same with 50 nodes as with 5")
     func cost() throws {
         var rates: [Double] = []
         for count in [5, 50] {
@@ -245,7 +245,7 @@ struct MembershipChangeTests {
         #expect(rates[1] < rates[0] * 1.2)
     }
 
-    @Test("is the same run for the same seed")
+    @Test("behaves the same for the same random seed")
     func deterministic() throws {
         var runs: [[String]] = []
         for _ in 0..<2 {

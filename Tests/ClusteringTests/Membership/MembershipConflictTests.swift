@@ -4,7 +4,7 @@ import Testing
 
 @Suite("A node id claimed by two processes")
 struct MembershipConflictTests {
-    @Test("stays with the one that its peers know and that answers; the newcomer is told to exit")
+    @Test("stays with the known process if it still answers, and the new process is told to exit")
     func refusesCopy() throws {
         for seed in UInt64(1)...20 {
             let network = VirtualNetwork(seed: seed)
@@ -20,7 +20,7 @@ struct MembershipConflictTests {
         }
     }
 
-    @Test("is refused by the incumbent itself when that is the newcomer's seed")
+    @Test("stays with the known process if that process is the seed of the new one")
     func refusesCopyItself() throws {
         let network = VirtualNetwork(seed: 1)
         try network.startCluster(of: 2)
@@ -32,7 +32,7 @@ struct MembershipConflictTests {
         #expect(network.agrees)
     }
 
-    @Test("stays with the one accepted, when a copy with an earlier start speaks up")
+    @Test("stays with the known process even if the new one has an earlier start time")
     func refusesEarlierRun() throws {
         let network = VirtualNetwork(seed: 1)
         try network.startCluster(of: 3)
@@ -43,7 +43,7 @@ struct MembershipConflictTests {
         #expect(network.agrees)
     }
 
-    @Test("goes to the process that was accepted while the other could not be reached")
+    @Test("goes to the new process if it was accepted while the old one was unreachable")
     func yieldsAfterPartition() throws {
         let network = VirtualNetwork(seed: 6)
         try network.startCluster(of: 3)

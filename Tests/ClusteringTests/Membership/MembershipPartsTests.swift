@@ -36,7 +36,7 @@ struct ProberTests {
         return try #require(target)
     }
 
-    @Test("probes every living member once a round")
+    @Test("probes every living member once per round")
     mutating func rounds() throws {
         var members = try list(2, 3, 4, 5)
         members.set(try record(6).with(state: .dead))
@@ -97,7 +97,7 @@ struct ProberTests {
         #expect(prober.nextDeadline == time(hasNacks ? 700 : 900))
     }
 
-    @Test("probes nobody while it is paused, and moves its deadline nevertheless")
+    @Test("probes nobody while it is paused, but still advances its deadline")
     mutating func pause() throws {
         let members = try list(2)
         #expect(start(members, isPaused: true, at: time(300)) == nil)
@@ -152,7 +152,7 @@ struct ChallengesTests {
         challenges.insert(incumbent.run, newcomer: newcomer.run, at: newcomer.address, number: 5, now: .zero)
     }
 
-    @Test("accept the newcomer after the incumbent has ignored all pings")
+    @Test("accept the new process of a node after the old one has ignored all pings")
     mutating func accept() throws {
         let members = try list(2)
         for ping in 0..<Int64(settings.challengePings) {
@@ -164,7 +164,7 @@ struct ChallengesTests {
         #expect(end == [.accept(newcomer.address, inPlaceOf: incumbent)] && !challenges.contains(incumbent.id))
     }
 
-    @Test("end when the incumbent answers, but not when another process does")
+    @Test("end when the old process answers, but not when another process does")
     mutating func acknowledge() {
         #expect(challenges.acknowledge(5, from: incumbent.id, run: newcomer.run) == nil)
         #expect(challenges.acknowledge(4, from: incumbent.id, run: incumbent.run) == nil)
@@ -173,7 +173,7 @@ struct ChallengesTests {
         #expect(!challenges.contains(incumbent.id))
     }
 
-    @Test("are dropped when the incumbent is declared dead in another way")
+    @Test("are dropped when the old process is declared dead for another reason")
     mutating func drop() {
         var members = MemberList()
         members.set(incumbent.with(state: .dead))
@@ -185,7 +185,7 @@ struct ChallengesTests {
 struct SeedsTests {
     private var seeds = Seeds(local: NodeID(rawValue: 1), settings: settings)
 
-    @Test("are greeted with growing pauses until a living node answers, and again when it dies")
+    @Test("are greeted with growing pauses until a living node answers, and again when that node dies")
     mutating func greet() throws {
         var members = MemberList()
         seeds.replace(with: [hostPort, hostPort], at: .zero)
@@ -200,7 +200,7 @@ struct SeedsTests {
         #expect(seeds.due(at: time(9_000), members: members) == [hostPort])
     }
 
-    @Test("are reported again and again while the node is alone, without its own address")
+    @Test("are reported as silent repeatedly while the node is alone, except for the node's own address")
     mutating func isolation() throws {
         let own = HostPort(host: "10.0.0.1", port: 7336)
         seeds.replace(with: [hostPort, own], at: .zero)
@@ -212,7 +212,7 @@ struct SeedsTests {
         #expect(seeds.isolation(at: time(65_000), members: MemberList()) == [hostPort])
     }
 
-    @Test("are bounded")
+    @Test("are limited in number")
     mutating func bound() {
         let hostPorts = (1...UInt16(Seeds.maximumCount + 9)).map { HostPort(host: "h", port: $0) }
         seeds.replace(with: hostPorts, at: .zero)
@@ -281,7 +281,7 @@ struct ClusterViewTests {
         #expect(view.nextDeadline == .distantFuture)
     }
 
-    @Test("sends its list in several packets, each with its own record first")
+    @Test("splits its member list into several packets, each starting with the node's own record")
     mutating func list() throws {
         for node in UInt64(2)...100 { _ = view.merge(try record(node), at: .zero) }
         let packets = try view.listPackets(wantsReply: true).map { try GossipPacket(reading: $0[...]) }

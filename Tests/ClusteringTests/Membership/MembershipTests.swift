@@ -16,7 +16,7 @@ struct ClusterMembershipTests {
         }
     }
 
-    @Test("knows of a crash everywhere within 3 s in 99 of 100 seeds", arguments: [3, 5, 7])
+    @Test("detects a crash on every node within 3 s, for 99 of 100 random seeds", arguments: [3, 5, 7])
     func detectsCrash(count: Int) throws {
         var times: [Int64] = []
         for seed in UInt64(1)...200 {
@@ -41,7 +41,7 @@ struct ClusterMembershipTests {
         #expect(times[197] <= 3_000)
     }
 
-    @Test("loses nobody to 10 % packet loss and doubled packets in five minutes", arguments: [3, 5, 7])
+    @Test("loses no member in five minutes with 10 % packet loss and duplicated packets", arguments: [3, 5, 7])
     func surviveLoss(count: Int) throws {
         var suspicions: UInt64 = 0
         var deaths: UInt64 = 0

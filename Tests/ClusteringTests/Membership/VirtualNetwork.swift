@@ -1,10 +1,11 @@
 import Clustering
 import Model
 
-/// A network of membership cores with a virtual clock. It simulates encrypted sessions, but encrypts nothing.
+/// A network of `Membership` state machines (cores) with a virtual clock. It simulates encrypted sessions, but encrypts
+/// nothing.
 ///
-/// The seed determines the whole run. It takes three hello packets to open a session, and each of them may be lost. A
-/// packet is delivered only to the process that it was encrypted for.
+/// The random seed determines the whole run. It takes three hello packets to open a session, and each of them may be
+/// lost. A packet is delivered only to the process that it was encrypted for.
 final class VirtualNetwork {
     struct Process {
         var membership: Membership
@@ -26,7 +27,7 @@ final class VirtualNetwork {
         var conflict: Run?
         /// Whether the core reported that its node was removed.
         var isRemoved = false
-        /// The reports that no seed has ever answered.
+        /// Each time the core reported that none of its seed nodes has ever answered.
         var isolations: [(at: MonotonicTime, seeds: [HostPort])] = []
         /// The addresses that the core greeted.
         var greetings: [(at: MonotonicTime, hostPort: HostPort)] = []
@@ -34,7 +35,7 @@ final class VirtualNetwork {
 
     /// A packet on the network.
     enum Datagram {
-        /// Opens a session. `echo` repeats the boot from the receiver's own hello.
+        /// Opens a session. `echo` repeats the boot id from the receiver's own hello.
         case hello(echo: Boot?)
         /// An encrypted packet.
         case sealed([UInt8], to: Boot)
@@ -220,7 +221,7 @@ extension VirtualNetwork {
         switch delivery.datagram {
         case .hello(let echo):
             let isNew = !processes[index].sessions.contains(sender.boot)
-            // A hello alone opens no session. It must repeat the boot of this process.
+            // A hello opens a session only if it repeats the boot id of this process.
             if echo != processes[index].boot || isNew {
                 transmit(.hello(echo: sender.boot), from: index, to: sender.hostPort)
             }

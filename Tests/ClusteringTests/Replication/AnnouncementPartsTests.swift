@@ -3,7 +3,7 @@ import Journal
 import Model
 import Testing
 
-@Suite("Interests")
+@Suite("Announcements of subscribed filters")
 struct InterestsTests {
     private let peer = NodeID(rawValue: 2)
 
@@ -13,7 +13,7 @@ struct InterestsTests {
             removed: try removed.map { try TopicFilter($0) })
     }
 
-    @Test("tell peers only the first subscriber of a filter and the last one")
+    @Test("are sent only when a filter gets its first subscriber or loses its last one")
     func difference() throws {
         var interests = InterestAnnouncements()
         let came = interests.apply([try change(1, added: ["a", "b"]), try change(2, added: ["a"])])
@@ -27,7 +27,7 @@ struct InterestsTests {
         #expect(interests.filters.map(\.text) == ["b"])
     }
 
-    @Test("confirm each change once, when every peer has its version")
+    @Test("are confirmed once, when every peer has received the change")
     func confirmed() throws {
         var interests = InterestAnnouncements()
         _ = interests.apply([try change(1, added: ["a"])])
@@ -38,7 +38,7 @@ struct InterestsTests {
         #expect(interests.takeConfirmed(through: interests.version).map(\.id) == [2] && !interests.hasUnconfirmed)
     }
 
-    @Test("know whether a peer has forwarded a topic since its first subscriber")
+    @Test("track whether a peer has been forwarding a topic since the topic's first subscriber")
     func forwarded() throws {
         var interests = InterestAnnouncements()
         _ = interests.apply([try change(1, added: ["a"])])
@@ -51,9 +51,9 @@ struct InterestsTests {
     }
 }
 
-@Suite("Counts of subscribers")
+@Suite("Subscriber counts")
 struct SubscriberCountsTests {
-    @Test("of peers add up, replace the earlier ones, and continue them if one is 0")
+    @Test("from different peers add up, and replace a peer's earlier counts unless a count of 0 marks a continuation")
     func remote() throws {
         let (one, other) = (try TopicName("one"), try TopicName("other"))
         let (second, third) = (NodeID(rawValue: 2), NodeID(rawValue: 3))
@@ -111,7 +111,7 @@ struct PresenceAnnouncementsTests {
         }
     }
 
-    @Test("come whole at first and then as changes, and end with their node")
+    @Test("send the full set first and then only changes, and are dropped with their node")
     func peers() {
         var (left, right) = (PresenceAnnouncements(node: first), PresenceAnnouncements(node: second))
         _ = right.announce([set("z")])
@@ -126,7 +126,7 @@ struct PresenceAnnouncementsTests {
         #expect(right.counts == (own: 1, peers: 0))
     }
 
-    @Test("that do not follow what is here are ignored")
+    @Test("are ignored if they are not based on the version that the receiver has")
     func order() {
         var right = PresenceAnnouncements(node: second)
         #expect(right.merge([set("a")], base: 0, from: first).isEmpty)
@@ -170,7 +170,7 @@ struct MemoryGapsTests {
             time: HybridTime(milliseconds: 1_000, counter: UInt16(offset)), seen: 0, body: .message(message))
     }
 
-    @Test("are fetched from the origin, and closed by what it sends together with what came early")
+    @Test("are closed with the messages fetched from the publishing node and those that arrived early")
     func fetched() {
         var gaps = MemoryGaps(ReplicationSettings())
         var turn = ReplicationTurn(at: .zero, ledger: ledger)
@@ -183,7 +183,7 @@ struct MemoryGapsTests {
         #expect(!gaps.fetched(place, from: origin.node, in: &turn))
     }
 
-    @Test("of another run than the present one, or below what is here, are none")
+    @Test("are not recorded for an outdated process of a node, or for offsets that have already arrived")
     func none() {
         var gaps = MemoryGaps(ReplicationSettings())
         var turn = ReplicationTurn(at: .zero, ledger: ledger)
@@ -194,7 +194,7 @@ struct MemoryGapsTests {
         #expect(!gaps.note(place, through: 1, of: origin, in: &turn) && gaps.nodes.isEmpty)
     }
 
-    @Test("are given up when the origin cannot be reached or is too late, except for what came early")
+    @Test("are given up if the publishing node is unreachable or too slow, but messages that arrived early are kept")
     func givenUp() {
         let settings = ReplicationSettings()
         var gaps = MemoryGaps(settings)

@@ -3,10 +3,10 @@ import Journal
 import Model
 import Testing
 
-@Suite("A follower")
+@Suite("A node that receives records")
 struct DeferredSyncTests {
     @Test(
-        "may sync later only if no publisher waits, and if its version knows this",
+        "may defer the sync only if no publisher waits and its wire version supports deferring",
         arguments: [[false, false], [true, false], [false, true]], [WireVersions.spoken, WireVersions(2...7)])
     func deferred(areAwaited: [Bool], versions: WireVersions) throws {
         let topic = try TopicName("chat")

@@ -5,7 +5,7 @@ import Testing
 
 @Suite("The receiver of messages")
 struct DelayedAcknowledgementTests {
-    /// A lane whose right node has received three messages, each in its own frame.
+    /// Two connected nodes. The right one has received three messages, each in its own frame.
     private func bench(size: Int = 1, losing isLost: (Int) -> Bool = { _ in false }) throws -> LaneBench {
         let topic = try TopicName("chat")
         var bench = LaneBench()

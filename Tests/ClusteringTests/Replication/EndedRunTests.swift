@@ -3,7 +3,7 @@ import Journal
 import Model
 import Testing
 
-@Suite("Runs that have ended")
+@Suite("The records of ended processes")
 struct EndedRunTests {
     /// Two members that know each other. The right one has restarted.
     private func restarted() -> LaneBench {
@@ -32,7 +32,7 @@ struct EndedRunTests {
         bench.left.replication.livingPeers.ended.complete[bench.right.id]
     }
 
-    @Test("are complete once every member has shown for five seconds that it holds the same of them")
+    @Test("are complete once all members have reported the same records for five seconds")
     func agreement() {
         var bench = restarted()
         pass(0.25...4, on: &bench)
@@ -49,7 +49,7 @@ struct EndedRunTests {
         #expect(completeRun(of: bench) == nil)
     }
 
-    @Test("are not complete while a member's disk has yet to take something")
+    @Test("are not complete while a member has unsynced records")
     func unsynced() {
         var bench = restarted()
         bench.right.write { sequencer, wall, batch in sequencer.introduce(name: "right", at: wall, into: &batch) }

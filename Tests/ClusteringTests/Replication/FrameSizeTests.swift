@@ -4,7 +4,7 @@ import Model
 import Testing
 
 /// A node may have more to announce than fits into one frame on the bus.
-@Suite("The frames of a lane")
+@Suite("The frames between two nodes")
 struct FrameSizeTests {
     /// Different topic names of the maximum length.
     private func names(_ count: Int, _ prefix: String) throws -> [TopicName] {
@@ -59,7 +59,7 @@ struct FrameSizeTests {
         }
     }
 
-    @Test("stay within what the bus carries when every limit is reached with the longest names, and bring all of it")
+    @Test("stay within the bus limit and deliver everything, even with all limits reached and the longest names")
     func everyLimit() throws {
         let subscribed = try names(10_000, "subscribed")
         let (kept, there) = (try names(9_000, "kept"), try names(5_000, "there"))
@@ -89,7 +89,7 @@ struct FrameSizeTests {
         for topic in [subscribed.first, subscribed.last, kept.first, kept.last] {
             #expect(bench.left.replication.remoteSubscribers(of: try #require(topic)) == 3)
         }
-        // New messages from the left node reach the right one, whichever part contained the topic filter.
+        // New messages from the left node reach the right one, no matter which frame announced their topic filter.
         for topic in [kept[0], kept[5_000], kept[8_999]] {
             bench.left.write { sequencer, wall, batch in _ = sequencer.publish(draft(topic), at: wall, into: &batch) }
             bench.settle()
@@ -98,7 +98,7 @@ struct FrameSizeTests {
         }
     }
 
-    @Test("tell counts that are fewer than before in place of all parts of the earlier ones")
+    @Test("replace a long list of subscriber counts completely with a shorter one")
     func fewerSubscribers() throws {
         let topics = try names(10_000, "rooms")
         var bench = LaneBench()
@@ -116,7 +116,7 @@ struct FrameSizeTests {
         #expect(topics.count { bench.left.replication.remoteSubscribers(of: $0) == 1 } == 1)
     }
 
-    @Test("bring a vector of more epochs than one frame holds, the receiver's own journals first")
+    @Test("split a version vector that is too large for one frame, and send the receiver's own journals first")
     func longVector() throws {
         var vector = VersionVector()
         for number in 1...10_000 as ClosedRange<UInt64> {
@@ -143,11 +143,11 @@ struct FrameSizeTests {
         }
         #expect(bench.left.refused.isEmpty)
         #expect(newest == vector.origins.last { $0.node == NodeID(rawValue: 2) })
-        // The other parts follow later. The received positions must be exact.
+        // The rest of the vector follows later. The positions received so far must be exact.
         #expect(!told.origins.isEmpty && told.origins.allSatisfy { told.positions(of: $0) == vector.positions(of: $0) })
     }
 
-    @Test("leave out what no frame can hold, say so, and go on with what follows")
+    @Test("omit and report an item that is too large for any frame, and continue with the next one")
     func oversized() throws {
         let topic = try TopicName("news")
         var bench = LaneBench()
@@ -163,7 +163,7 @@ struct FrameSizeTests {
         #expect(bench.left.ledger.vector == bench.right.ledger.vector)
     }
 
-    @Test("bring both sides to the same state, whatever that is and whatever is lost on the way", arguments: 1...12)
+    @Test("bring both nodes to the same state, for any state and any lost frames", arguments: 1...12)
     func anyState(seed: Int) throws {
         var random = RandomSource(seed: UInt64(seed))
         var bench = LaneBench()

@@ -48,7 +48,7 @@ final class BenchLedger: ReplicaLedger {
     }
 }
 
-/// One side of a lane, and the effects that it has returned.
+/// One end of a lane (the replication connection between two nodes), and the effects that it has returned.
 struct LaneEnd {
     var replication: Replication
     let ledger: BenchLedger

@@ -28,7 +28,7 @@ struct SendWindowTests {
         #expect(window.room(bytes: bytes, frames: 4) == 1)
     }
 
-    @Test("sends again everything after the first missing frame, only the first one to a silent peer")
+    @Test("resends everything from the first missing frame, but only that frame if the peer is silent")
     func resend() {
         var window = window(frames: 3)
         _ = window.acknowledge(received: 1, durable: 0, at: .zero)
@@ -41,7 +41,7 @@ struct SendWindowTests {
         #expect(window.silence(at: .zero + .seconds(2)) == .seconds(2))
     }
 
-    @Test("counts own records when the peer has synced their frames, and ignores impossible acknowledgements")
+    @Test("counts this node's records as durable when the peer has synced them, and ignores invalid acknowledgements")
     func durable() {
         var window = window(frames: 3)
         _ = window.acknowledge(received: 4, durable: 4, at: .zero)
@@ -56,7 +56,7 @@ struct SendWindowTests {
         #expect(window.ownDurable == 9)
     }
 
-    @Test("returns the peer messages that were not received and that their senders want back")
+    @Test("returns undelivered peer messages to the senders that asked for that")
     func removeReturnable() {
         var window = SendWindow(at: .zero)
         for (text, removeReturnable) in [("a", .unconfirmed), ("b", .unconfirmed), ("c", .never)]
@@ -82,7 +82,7 @@ struct ReceiveWindowTests {
         #expect(!window.owesAcknowledgement)
     }
 
-    @Test("counts a frame as durable when its records are synced, and those that were refused as early too")
+    @Test("counts a frame as durable when all its records are synced, including those first refused as out of order")
     func durable() {
         var window = ReceiveWindow()
         _ = window.accept(1)
@@ -98,7 +98,7 @@ struct ReceiveWindowTests {
     }
 }
 
-@Suite("What a node reads for a peer")
+@Suite("Log reads for a peer")
 struct PeerReadsTests {
     private let origin = Origin(node: NodeID(rawValue: 3), epoch: Epoch(rawValue: 300))
     private let none = [UInt64](repeating: 0, count: Slot.count)
@@ -109,7 +109,7 @@ struct PeerReadsTests {
             needsSnapshot: false)
     }
 
-    @Test("continues a pull until the log has no more of it")
+    @Test("continue until the log has no more of the requested records")
     func pull() throws {
         var reads = PeerReads()
         reads.pull(origin, after: none, limit: 1)
@@ -126,7 +126,7 @@ struct PeerReadsTests {
             reads.nextPull(byteLimit: 1) == nil && reads.makeItems(chunk(next: 12, isAtEnd: true), of: origin) == nil)
     }
 
-    @Test("does not answer a new repair request with a slow read for the previous one")
+    @Test("do not answer a new repair request with the late result for the previous one")
     func replacedRepair() {
         var reads = PeerReads()
         reads.repair(AbsentRun(origin: origin, slot: .system, from: 7, to: 8))
@@ -139,7 +139,7 @@ struct PeerReadsTests {
         #expect(read?.run == run && read?.from == 0)
     }
 
-    @Test("gives only the run that the peer has lost, and says when that was all")
+    @Test("return only the range that the peer has lost, and mark the end of the answer")
     func repair() throws {
         var reads = PeerReads()
         let run = AbsentRun(origin: origin, slot: .system, from: 2, to: 3)
@@ -155,14 +155,14 @@ struct PeerReadsTests {
     }
 }
 
-@Suite("What a peer was told")
+@Suite("Filter announcements to a peer")
 struct AnnouncementProgressTests {
     private func takeInterest(_ told: inout AnnouncementProgress, _ interests: InterestAnnouncements) -> [LaneItem] {
         told.takeItems(for: NodeID(rawValue: 2), vector: VersionVector(), subscribers: [:], interests: interests)
             .filter { if case .interest = $0 { true } else { false } }
     }
 
-    @Test("of interest is one change, whatever came and went meanwhile, and everything after the peer dropped it")
+    @Test("combine all pending changes into one, and start over if the peer has dropped the filters")
     func interest() throws {
         var (told, interests) = (AnnouncementProgress(), InterestAnnouncements())
         #expect(takeInterest(&told, interests).count == 1)
@@ -191,7 +191,7 @@ struct AnnouncementProgressTests {
 
 @Suite("The push of a node's own records")
 struct RecordPushTests {
-    @Test("starts no read that could overtake one from before a restart")
+    @Test("starts no new read while a read from before its restart is still running")
     func restartDuringRead() {
         let own = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
         let tail = RecordTail(limit: 1, coveredFrom: 100, positions: [UInt64](repeating: 1, count: Slot.count))

@@ -39,7 +39,7 @@ struct LaneTests {
 
     private func vectorsAreEqual(_ bench: LaneBench) -> Bool { bench.left.ledger.vector == bench.right.ledger.vector }
 
-    @Test("tells what a row was that has ended, to peers whose version has words for it")
+    @Test("sends the last value of a deleted row only to peers whose wire version supports it")
     func formerRows() throws {
         let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
         let end = Message(
@@ -59,7 +59,7 @@ struct LaneTests {
         }
     }
 
-    @Test("sends again what was lost, from the first lost frame on, and nothing is taken twice")
+    @Test("resends from the first lost frame on, and delivers nothing twice")
     func goBackN() {
         for lost in 0..<5 {
             var bench = bench()
@@ -76,7 +76,7 @@ struct LaneTests {
         }
     }
 
-    @Test("says replicated only when both have synced, whichever comes first")
+    @Test("reports records as replicated only when both nodes have synced them, in either order")
     func replicated() {
         for isPeerFirst in [true, false] {
             var bench = bench()
@@ -92,7 +92,7 @@ struct LaneTests {
         }
     }
 
-    @Test("does not count a frame whose records were refused as early, until they have come again and are synced")
+    @Test("does not count a frame with out-of-order records until they are resent and synced")
     func early() throws {
         var bench = bench()
         bench.right.sync()
@@ -124,7 +124,7 @@ struct LaneTests {
         #expect(bench.left.replicatedThrough == bench.left.ledger.sequencer.sequence)
     }
 
-    @Test("keeps what is not received within its window")
+    @Test("keeps unacknowledged data within its send window")
     func window() throws {
         var settings = ReplicationSettings()
         settings.windowBytes = 100_000
@@ -137,7 +137,7 @@ struct LaneTests {
         #expect(vectorsAreEqual(bench))
     }
 
-    @Test("sends nothing to a node whose disk takes nothing, and goes on when it does")
+    @Test("sends nothing to a node whose disk is stalled, and continues when the disk recovers")
     func credit() {
         var bench = bench()
         bench.right.replication.isAccepting = false
@@ -151,7 +151,7 @@ struct LaneTests {
         #expect(vectorsAreEqual(bench))
     }
 
-    @Test("gives no credit while too much waits for the disk")
+    @Test("grants no credit while too much data waits for the disk")
     func backlog() {
         var settings = ReplicationSettings()
         settings.unsyncedBytes = 20_000
@@ -168,7 +168,7 @@ struct LaneTests {
         #expect(vectorsAreEqual(bench))
     }
 
-    @Test("counts a part of what was read from the log as a part, however much was read at once")
+    @Test("does not count a whole log read as replicated when only a part of it was sent")
     func partOfAChunk() throws {
         var settings = ReplicationSettings()
         settings.tailBytes = 1
@@ -234,7 +234,7 @@ struct LaneTests {
         return JournalChunk(items: items, next: 32, isAtEnd: true, needsSnapshot: false)
     }
 
-    @Test("asks for a new connection while nothing that it sends arrives, although it hears the peer")
+    @Test("requests a new connection if it receives the peer's frames but its own frames do not arrive")
     func deafPeer() {
         var bench = bench()
         bench.left.act { $0.reachable(NodeID(rawValue: 2), true, in: &$1) }
@@ -266,7 +266,7 @@ struct LaneTests {
         #expect(vectorsAreEqual(bench) && bench.left.replication.counters.framesSent == sent + 1)
     }
 
-    @Test("sends pulses although it is never idle")
+    @Test("sends heartbeats even if it is never idle")
     func busyLane() throws {
         var bench = bench()
         var pulses = 0
@@ -284,7 +284,7 @@ struct LaneTests {
         #expect(pulses == 8)
     }
 
-    @Test("that is idle keeps its connection, and nobody is told of it")
+    @Test("that is idle keeps its connection, and reports no outage")
     func idleLane() {
         var bench = bench()
         bench.left.act { $0.reachable(NodeID(rawValue: 2), true, in: &$1) }
@@ -298,7 +298,7 @@ struct LaneTests {
         #expect(bench.left.outages.isEmpty)
     }
 
-    @Test("asks to be ticked again and again, however much else happens")
+    @Test("does not postpone its next tick because of other activity")
     func deadline() {
         var bench = bench()
         bench.left.advance(to: .zero + .seconds(1))
@@ -307,7 +307,7 @@ struct LaneTests {
         #expect(bench.left.replication.nextDeadline(after: .zero + .seconds(2)) == deadline)
     }
 
-    @Test("tells interest once the window has room, in one item whatever came and went meanwhile")
+    @Test("announces all pending filter changes in one item once the window has room")
     func interest() throws {
         var bench = bench()
         bench.right.replication.isAccepting = false
@@ -331,7 +331,7 @@ struct LaneTests {
         #expect(told.count == 1)
     }
 
-    @Test("passes a malformed frame over, and says so")
+    @Test("skips a malformed frame, and reports it")
     func malformed() {
         var bench = bench()
         let before = bench.right.replication.counters.framesMalformed
@@ -345,7 +345,7 @@ struct LaneTests {
         #expect(vectorsAreEqual(bench))
     }
 
-    @Test("to a peer of the version before carries messages both ways, in that version")
+    @Test("to a peer with the previous wire version carries messages both ways in that version")
     func adjacentVersion() throws {
         var bench = LaneBench(rightVersions: WireVersions(2...2))
         bench.settle()
@@ -366,7 +366,7 @@ struct LaneTests {
         #expect(bench.left.replication.counters.framesMalformed + bench.right.replication.counters.framesMalformed == 0)
     }
 
-    @Test("stops before a removal that the peer's version cannot say, says so once, and brings it to a later build")
+    @Test("stops before a member removal that an old peer cannot read, reports that once, and resumes after an upgrade")
     func removalToOldPeer() {
         var bench = LaneBench(rightVersions: WireVersions(2...2))
         bench.settle()
@@ -388,7 +388,7 @@ struct LaneTests {
         #expect(bench.right.ledger.registry.departed.keys.sorted() == [NodeID(rawValue: 7)])
     }
 
-    @Test("to a node that was removed is closed, and what that node holds does not count")
+    @Test("to a removed node is closed, and that node's copies do not count as replicas")
     func departed() {
         var bench = bench()
         bench.left.sync()
@@ -412,7 +412,7 @@ struct LaneTests {
     }
 }
 
-@Suite("The form of a lane's frame")
+@Suite("An encoded lane frame")
 struct LaneFrameTests {
     private func frame() throws -> LaneFrame {
         let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 2))
@@ -451,7 +451,7 @@ struct LaneFrameTests {
             ])
     }
 
-    @Test("gives back every kind of item")
+    @Test("can be decoded with every kind of item")
     func roundTrip() throws {
         let frame = try frame()
         let read = try LaneFrame.decode(frame.encode())
@@ -459,7 +459,7 @@ struct LaneFrameTests {
         #expect(read.encode() == frame.encode())
     }
 
-    @Test("is refused with both versions named where another version wrote it")
+    @Test("with an unknown version is refused, and the error names both versions")
     func otherVersion() throws {
         var bytes = try frame().encode()
         bytes[0] = 1
@@ -468,7 +468,7 @@ struct LaneFrameTests {
         }
     }
 
-    @Test("is refused where it says what its version has no words for")
+    @Test("is refused if it contains an item that its version does not support")
     func tooNew() throws {
         var frame = try frame()
         frame.version = 2
@@ -486,7 +486,7 @@ struct LaneFrameTests {
         }
     }
 
-    @Test("is refused where it is cut inside an item, and never crashes on changed bytes")
+    @Test("is refused if it is truncated inside an item, and causes no crash if bytes are changed")
     func damage() throws {
         let bytes = try frame().encode()
         for seed in 1...2_000 as ClosedRange<UInt64> {

@@ -3,7 +3,7 @@ import Journal
 import Model
 import Testing
 
-@Suite("What a node lacks of a peer's memory topics")
+@Suite("Missing messages of a peer's memory topics")
 struct MemoryTopicTests {
     private let topic: TopicName
 
@@ -37,7 +37,7 @@ struct MemoryTopicTests {
         }
     }
 
-    @Test("is asked for, and told as lost when no answer came in time")
+    @Test("are requested, and reported as lost if no answer arrives in time")
     func timeout() {
         let settings = ReplicationSettings()
         var bench = bench(settings)
@@ -49,7 +49,7 @@ struct MemoryTopicTests {
         #expect(bench.right.replication.counters.fetchesGivenUp == 1)
     }
 
-    @Test("is told as lost at once where its origin is dead")
+    @Test("are reported as lost at once if the node that published them is dead")
     func dead() {
         var bench = bench(ReplicationSettings())
         tell(3, &bench)
@@ -60,7 +60,7 @@ struct MemoryTopicTests {
         #expect(bench.right.ledger.highWatermark(of: place(bench)) == 3)
     }
 
-    @Test("keeps no more than so many bytes of what comes early from an origin, whatever head it was told")
+    @Test("cause only a limited number of bytes to be buffered behind them, however large the gap is")
     func earlyBound() {
         var settings = ReplicationSettings()
         settings.earlyBytes = 10_000
@@ -88,7 +88,7 @@ struct MemoryTopicTests {
         #expect(bench.right.ledger.highWatermark(of: place) == 1_000_000)
     }
 
-    @Test("is told as lost at once where more topics miss something than may")
+    @Test("are reported as lost at once if too many topics have gaps")
     func bound() {
         var settings = ReplicationSettings()
         settings.maximumMemoryGaps = 0

@@ -25,7 +25,7 @@ struct PeerMessageTests {
             PresenceEntry(user: "", since: WallTime(milliseconds: 1)))
     }
 
-    @Test("come once and in order, whatever is lost on the way")
+    @Test("arrive once and in order, whichever frames are lost")
     func order() {
         var bench = bench()
         let right = bench.right.id
@@ -44,7 +44,7 @@ struct PeerMessageTests {
         #expect(bench.right.peerMessages == (0..<100).map { "\($0)" } && bench.left.lost.isEmpty)
     }
 
-    @Test("come back where there is no lane, none that is alive, no words for them or no room")
+    @Test("are returned if the peer is unknown, unreachable or too old, or if the buffer is full")
     func lost() {
         var settings = ReplicationSettings()
         settings.peerMessageBytes = 8
@@ -65,7 +65,7 @@ struct PeerMessageTests {
         #expect(old.left.lost.count == 1)
     }
 
-    @Test("are preceded by the word that their responder is there, which is confirmed once every peer has it")
+    @Test("rely on responder announcements, which are confirmed once every peer has them")
     func confirmation() throws {
         var bench = bench()
         let changes = [try responder("a")]
@@ -78,8 +78,8 @@ struct PeerMessageTests {
         #expect(bench.left.confirmed.isEmpty)
         bench.settle()
         #expect(bench.left.confirmed == [7] && bench.right.shifts.map(\.key.connection) == ["a"])
-        // There is nothing new to receive, so id 8 is confirmed at once. Id 9 is confirmed because no other member is
-        // alive.
+        // Id 8 is confirmed at once, because nothing new was announced. Id 9 is confirmed when the only peer becomes
+        // unreachable.
         bench.left.act {
             $0.confirmAnnouncements(loop: 0, id: 8, in: &$1)
         }
@@ -95,7 +95,7 @@ struct PeerMessageTests {
         #expect(bench.left.confirmed == [7, 8, 9])
     }
 
-    @Test("wait with that confirmation for a living peer without a lane, until the lane is reported as down")
+    @Test("rely on responder announcements, which wait for a living but unconnected peer until an outage is reported")
     func confirmationWithoutLane() throws {
         var node = LaneEnd(node: 1)
         let changes = [try responder("a")]
@@ -110,7 +110,7 @@ struct PeerMessageTests {
         #expect(node.confirmed == [7])
     }
 
-    @Test("are not announced to a peer of an earlier version, which counts the same changes nevertheless")
+    @Test("have no responder announcements for an older peer, which still receives all other presence changes")
     func earlierVersion() throws {
         var bench = bench(rightVersions: WireVersions(3...3))
         let room = try TopicName("room")
@@ -147,7 +147,7 @@ struct PeerMessageTests {
     }
 
     @Test(
-        "come back where their sender wants them when the peer does not answer, and the others arrive later",
+        "to a silent peer are returned if their sender asked for that, and otherwise arrive later",
         arguments: [true, false])
     func removeReturnable(isHeard: Bool) {
         var bench = bench()
@@ -182,7 +182,7 @@ struct PeerMessageTests {
         #expect(bench.left.replication.lag(of: right, at: .zero + .seconds(5))?.unreceivedBytes == 0)
     }
 
-    @Test("that were not confirmed come back before their peer's members are gone")
+    @Test("that are unconfirmed are returned before the presence entries of their peer are removed")
     func death() throws {
         var bench = bench()
         let right = bench.right.id

@@ -4,7 +4,7 @@ import Testing
 
 @Suite("A peer's whole presence set")
 struct PresenceOrderTests {
-    @Test("occupies a topic before its members join, and vacates it after they leave")
+    @Test("marks a topic as occupied before its members join, and as vacant after they leave")
     func order() throws {
         let (topic, peer, time) = (try TopicName("room"), NodeID(rawValue: 2), WallTime(milliseconds: 0))
         let entries: [(key: PresenceKey, entry: PresenceEntry)] = [

@@ -40,7 +40,7 @@ struct PresenceTests {
         return end.shifts.map { "\($0.what) \($0.key.connection) \($0.count)" }
     }
 
-    @Test("tells both sides of who comes, changes and goes, with how many there are")
+    @Test("tells both nodes who joins, changes and leaves, with the number of members")
     func changes() {
         var bench = bench()
         announce([.set(key("a"), entry("ann")), .set(key("b"), entry("bob"))], on: &bench.left)
@@ -56,7 +56,7 @@ struct PresenceTests {
         #expect(names(bench.left) == ["a=ann", "c=cid"] && names(bench.right) == names(bench.left))
     }
 
-    @Test("is forgotten when membership holds the node dead, and told whole when it lives after all")
+    @Test("is dropped when a node is declared dead, and sent in full if the node turns out to be alive")
     func verdict() {
         var bench = bench()
         announce((0..<1_000).map { .set(key("a\($0)"), entry("ann")) }, on: &bench.left)
@@ -66,7 +66,8 @@ struct PresenceTests {
         bench.right.act { $0.reachable(left, false, in: &$1) }
         #expect(names(bench.right).isEmpty)
         #expect(bench.right.shifts.count == 1_000 && bench.right.shifts.last?.count == 0)
-        // Announcements of a node that is considered dead are ignored. Its death would not be reported again.
+        // Announcements from a node that is considered dead are ignored. Otherwise nothing would ever remove them,
+        // because a death is reported only once.
         announce([.set(key("late"), entry("late"))], on: &bench.left)
         bench.settle()
         #expect(names(bench.right).isEmpty)
@@ -80,7 +81,7 @@ struct PresenceTests {
         #expect(names(bench.right) == names(bench.left) && names(bench.right).count == 1_001)
     }
 
-    @Test("of another process of the node takes the place of the one before")
+    @Test("from a node's new process replaces that of its previous process")
     func reboot() {
         var bench = bench()
         announce([.set(key("a"), entry("ann"))], on: &bench.left)
@@ -91,7 +92,7 @@ struct PresenceTests {
         #expect(told(&bench.right) == ["left a 0"] && names(bench.right).isEmpty)
     }
 
-    @Test("comes whole where a peer lacks more changes than are kept")
+    @Test("is sent in full if a peer has missed more changes than are kept")
     func many() {
         var bench = bench()
         announce([.set(key("first"), entry("ann"))], on: &bench.left)

@@ -25,7 +25,7 @@ struct RecordPullsTests {
         #expect(finish(&pulls, by: holder) && !pulls.isPulling(origin))
     }
 
-    @Test("end with the lane of the peer, and no others do")
+    @Test("end when the lane to their peer closes, but not when another lane closes")
     func lane() {
         var pulls = RecordPulls()
         pulls.startPull(origin, from: holder, at: .zero)
@@ -48,7 +48,7 @@ struct SyncedRecordsTests {
                 seen: 0, body: .member(MemberRecord(node: origin.node, name: "one"))))
     }
 
-    @Test("count only when the disk has synced them, and so do absent runs behind them")
+    @Test("count only after the disk has synced them, and so do the skipped ranges that follow them")
     func order() {
         var records = SyncedRecords(VersionVector(), through: 10)
         records.append([record(1, sequence: 11), record(2, sequence: 12)], at: .zero)
@@ -63,7 +63,7 @@ struct SyncedRecordsTests {
         #expect(records.vector[origin, .system] == 7)
     }
 
-    @Test("are stalled when the disk has synced none of those that wait for so long")
+    @Test("are reported as stalled if the disk syncs none of the waiting records in time")
     func stalled() {
         var records = SyncedRecords(VersionVector(), through: 0)
         #expect(!records.isStalled(for: .seconds(1), at: .zero + .seconds(9)))
@@ -98,7 +98,7 @@ struct ReplicatedCountTests {
     }
 }
 
-@Suite("The agreement on ended runs")
+@Suite("The agreement on the records of ended processes")
 struct EndedRunAgreementTests {
     private let second = NodeID(rawValue: 2)
     private let third = NodeID(rawValue: 3)
@@ -123,7 +123,7 @@ struct EndedRunAgreementTests {
         #expect(!compare(&agreement, [second: 7, third: 7], at: 6))
     }
 
-    @Test("is not complete without every member, or with one that cannot read such entries")
+    @Test("is not complete if a member is missing or too old to take part")
     func incomplete() {
         var agreement = EndedRunAgreement()
         #expect(!compare(&agreement, [second: 7, third: 8], at: 9))

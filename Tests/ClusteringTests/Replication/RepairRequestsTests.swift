@@ -19,7 +19,7 @@ struct RepairRequestsTests {
             body: .member(MemberRecord(node: origin.node, name: "one")))
     }
 
-    @Test("go to one peer at a time, and to the next one for what the first does not have")
+    @Test("go to one peer at a time, and to the next peer for records that the first one lacks")
     func next() {
         var requests = RepairRequests()
         requests.add([run(1...3)], at: .zero)
@@ -36,7 +36,7 @@ struct RepairRequestsTests {
         #expect(requests.takeRecovered().map(\.position) == [2] && requests.takeRecovered().isEmpty)
     }
 
-    @Test("end when every possible holder has answered, and not before")
+    @Test("end only when every peer that may have the records has answered")
     func settled() {
         var requests = RepairRequests()
         requests.add([run(1...3)], at: .zero)
@@ -52,7 +52,7 @@ struct RepairRequestsTests {
         #expect(settle() == [.settled] && requests.isEmpty)
     }
 
-    @Test("are reported once as unavailable while a possible holder cannot be reached")
+    @Test("are reported once as unavailable while a peer that may have the records is unreachable")
     func unavailable() {
         var requests = RepairRequests()
         requests.add([run(1...3)], at: .zero)
@@ -65,7 +65,7 @@ struct RepairRequestsTests {
         #expect(outcomes(after: timeout * 2).isEmpty && requests.count == 1)
     }
 
-    @Test("start again with a peer that has a new process, and with another one if a peer is silent")
+    @Test("are repeated if a peer has restarted, and go to another peer if one is silent")
     func again() {
         var requests = RepairRequests()
         requests.add([run(1...3)], at: .zero)

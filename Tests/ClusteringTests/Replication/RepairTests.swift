@@ -2,7 +2,7 @@ import Clustering
 import Model
 import Testing
 
-@Suite("What a node's log has lost")
+@Suite("Records that a node's log has lost")
 struct RepairTests {
     private let topic: TopicName
 
@@ -45,7 +45,7 @@ struct RepairTests {
             time: HybridTime(milliseconds: 1_000, counter: UInt16(position)), seen: 2, body: .message(message))
     }
 
-    @Test("is asked of a holder, and handed to the log alone; what the holder lacks as well is gone")
+    @Test("are requested from a peer and passed only to the log, and are given up if the peer lacks them too")
     func asked() throws {
         var bench = bench()
         let lost = run(bench, 2...3)
@@ -63,7 +63,7 @@ struct RepairTests {
         #expect(bench.right.ledger.vector == held && bench.right.replication.repairRequestCount == 0)
     }
 
-    @Test("is told as unavailable when a member that may have it does not answer, and asked for when it does again")
+    @Test("are reported as unavailable while a peer is unreachable, and requested when the peer returns")
     func unavailable() {
         let settings = ReplicationSettings()
         var bench = bench(settings)
@@ -86,7 +86,7 @@ struct RepairTests {
         #expect(bench.right.replication.counters.repairRequests == 1)
     }
 
-    @Test("is gone at once on a node that is alone")
+    @Test("are given up at once on a node without peers")
     func alone() {
         var end = LaneEnd(node: 7)
         end.write { $0.introduce(name: "alone", at: $1, into: &$2) }

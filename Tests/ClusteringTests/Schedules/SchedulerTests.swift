@@ -22,20 +22,20 @@ struct SchedulerTests {
     /// The nodes, sorted by their priority for a schedule.
     private func order(_ schedule: Schedule) -> [NodeID] { Scheduler.order(of: schedule.id, nodes) }
 
-    @Test("gives each schedule to one living member, and all of them their share")
+    @Test("assigns each schedule to one living member, and spreads the schedules over all members")
     func shares() {
         var counts: [NodeID: Int] = [:]
         for number in 0..<300 {
             let order = Scheduler.order(of: "schedule_\(number)", nodes)
             #expect(order == Scheduler.order(of: "schedule_\(number)", nodes.reversed()) && Set(order).count == 3)
             counts[order[0], default: 0] += 1
-            // Without its first member, the schedule goes to the second one.
+            // If the member with the highest priority is gone, the schedule goes to the next one.
             #expect(Scheduler.order(of: "schedule_\(number)", nodes.filter { $0 != order[0] }).first == order[1])
         }
         #expect(nodes.allSatisfy { counts[$0, default: 0] > 60 }, "\(counts)")
     }
 
-    @Test("fires what is due once, at the member whose it is and nowhere else")
+    @Test("fires a due schedule once, and only on the member that owns it")
     func firing() {
         let schedule = schedule()
         var fired: [NodeID: [Int64]] = [:]
@@ -51,7 +51,7 @@ struct SchedulerTests {
         #expect(order(schedule).dropFirst().allSatisfy { fired[$0] == [] })
     }
 
-    @Test("makes up for the last half minute of a member that died, and for no more")
+    @Test("catches up on at most the last 30 seconds of firings of a member that died")
     func makingUp() {
         let schedule = schedule()
         let heir = order(schedule)[1]
@@ -63,7 +63,7 @@ struct SchedulerTests {
         #expect(firings.allSatisfy { $0.schedule == schedule })
     }
 
-    @Test("passes over what came due while the node was away for longer, and before a schedule was created")
+    @Test("skips firings that were due during a long downtime or before the schedule was created")
     func downtime() {
         let owner = order(schedule())[0]
         var scheduler = Scheduler(own: owner)
@@ -74,7 +74,7 @@ struct SchedulerTests {
         #expect(other.advance(to: at(104_000), schedules: [schedule()], living: nodes).isEmpty)
     }
 
-    @Test("does not begin a schedule again while it is under way")
+    @Test("does not start a schedule again while it is still running")
     func overlaps() {
         let schedule = schedule(every: .seconds(1))
         var scheduler = Scheduler(own: order(schedule)[0])
@@ -84,7 +84,7 @@ struct SchedulerTests {
         #expect(dues(scheduler.advance(to: at(103_000), schedules: [schedule], living: nodes)) == [103_000])
     }
 
-    @Test("publishes later what came due while it made up for a member that died")
+    @Test("later publishes the firings that became due while it was catching up for a dead member")
     func catchingUp() throws {
         let publish = Schedule.Action.publish(topic: try TopicName("t"), payload: [], event: "e", key: nil)
         let schedule = schedule(every: .seconds(1), action: publish)
@@ -102,7 +102,7 @@ struct SchedulerTests {
         #expect(heir.advance(to: at(104_600), schedules: [schedule], living: rest).isEmpty)
     }
 
-    @Test("passes over nothing after its clock was ahead, and fires nothing again that it has fired a moment before")
+    @Test("skips no firing after its clock was ahead, and does not repeat a recent firing")
     func clockAhead() {
         let schedule = schedule()
         var scheduler = Scheduler(own: order(schedule)[0])
@@ -120,7 +120,7 @@ struct SchedulerTests {
         #expect(look(at: 126_000) == [125_000])
     }
 
-    @Test("fires on both sides of a partition under one id")
+    @Test("fires with the same id on both sides of a partition")
     func partition() {
         let schedule = schedule()
         let order = order(schedule)

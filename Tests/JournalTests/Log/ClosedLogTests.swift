@@ -47,7 +47,7 @@ struct ClosedLogTests {
         settings.segmentBytes = 4_000
         var before = try closed(settings: settings)
         let reads = storage.reads
-        // So late that the duplicate window has passed.
+        // Open the log after the window for duplicate detection has passed.
         var (log, recovered) = try Log.open(storage, settings: settings, at: .at(600_000))
         #expect(storage.reads - reads < 12 && recovered.recent.isEmpty)
         #expect(recovered.lastSequence == before.appendedThrough && recovered.registry == before.registry)
@@ -55,7 +55,7 @@ struct ClosedLogTests {
         expectSame(try answers(&log), try answers(&before))
     }
 
-    @Test("gives the sequencer the same state as a log whose segments are read")
+    @Test("gives the sequencer the same state as a log that is recovered from its segments")
     mutating func recovered() throws {
         _ = try closed()
         let copy = MemoryStorage(storage.contents.filter { $0.key != "index.roost" })
@@ -75,7 +75,7 @@ struct ClosedLogTests {
         let isMoreOnDisk = durability == .disk
         try log.store([author.creation(durability: isMoreOnDisk ? .memory : .disk, time: 5)])
         for _ in 0..<3 { try log.store([author.message(isOfMemory: isMoreOnDisk)]) }
-        // The other node's creation was earlier, so its durability applies.
+        // The other node created the topic earlier, so its choice of disk or memory applies.
         try log.store([author.creation(origin: .second, durability: durability, time: 1)])
         for _ in 0..<3 { try log.store([author.message(isOfMemory: !isMoreOnDisk)]) }
         try log.close()

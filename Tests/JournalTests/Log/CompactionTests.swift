@@ -15,7 +15,8 @@ struct CompactionTests {
         return settings
     }
 
-    /// A log with a mostly dead segment: every twentieth message in it belongs to another topic and is live.
+    /// A log with a segment that is mostly garbage. Only every twentieth message, which belongs to another topic, is
+    /// still retained.
     private mutating func sparse() throws -> Log {
         var log = try Log.open(storage, settings: settings).log
         try log.store([author.creation(retention: Retention(messages: 1)), author.creation(Self.other)])
@@ -46,13 +47,13 @@ struct CompactionTests {
         #expect(try log.compact(at: .at(2_000)).dropped > 0)
     }
 
-    @Test("leaves nothing unsynced that a parallel sync reports as durable", arguments: 1...20 as ClosedRange<UInt64>)
+    @Test("leaves no data unsynced that a concurrent sync reports as durable", arguments: 1...20 as ClosedRange<UInt64>)
     mutating func durable(seed: UInt64) throws {
         var random = RandomSource(seed: seed)
         var log = try sparse()
         let count = try storage.list().count
         while try storage.list().count == count { try log.append([author.message(topic: Self.other)]) }
-        // The next sync finishes before the ticket is performed.
+        // The next sync finishes before the compaction does its work (the ticket).
         let begun = try log.beginCompaction(at: .at(2_000)).ticket
         _ = try #require(begun)
         try log.append([author.message(topic: Self.other)])

@@ -23,7 +23,8 @@ struct DiskMailboxTests {
         let deadline = LinkClock.now() + testTimeout
         var came: [Int] = []
         for round in 0..<rounds {
-            // If this call returns that the thread must be woken, the other caller is about to wake it.
+            // If this call says that the thread must be woken, do not wake it yet. That simulates a caller that is
+            // about to wake it.
             _ = mailbox.enqueue(2 * round, .soon)
             mailbox.put(2 * round + 1, urgency)
             while came.count < 2 * round + 2, LinkClock.now() < deadline { came += taken.drain(until: deadline) }
@@ -33,7 +34,7 @@ struct DiskMailboxTests {
         thread.join()
     }
 
-    @Test("wakes a thread that will soon wake up by itself only for urgent items")
+    @Test("wakes a briefly sleeping thread only for urgent items")
     func rests() {
         let mailbox = DiskMailbox<Int>()
         func look(_ threshold: DiskMailbox<Int>.Urgency) -> [Int] {
@@ -56,7 +57,7 @@ struct DiskMailboxTests {
     func restIsOver() {
         let mailbox = DiskMailbox<Int>()
         #expect(mailbox.drain(until: LinkClock.now(), wakingAbove: .sooner) == [])
-        // It is awake, and about to sleep for long.
+        // The thread is awake, and about to sleep for a long time.
         #expect(!mailbox.enqueue(1, .soon))
         #expect(mailbox.drain(until: LinkClock.now() + .seconds(3_600)) == [1])
         #expect(mailbox.drain(until: LinkClock.now(), wakingAbove: .sooner) == [])

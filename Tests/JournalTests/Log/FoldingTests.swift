@@ -7,7 +7,8 @@ import Testing
 struct FoldingTests {
     private let minute: UInt64 = 60_000
 
-    /// A log with these copies of one message, in order of arrival: their origins and times in minutes.
+    /// A log with several copies of one message. Each copy is given by its origin and its time in minutes, in order of
+    /// arrival.
     private func log(
         _ copies: [(origin: Origin, minutes: UInt64)], retention: Retention = .unlimited
     ) throws -> Log {
@@ -33,7 +34,7 @@ struct FoldingTests {
         }
     }
 
-    @Test("reach a queue group as the earliest one, even after it has read a later one")
+    @Test("reach a queue group as the earliest copy, even after the group has read a later one")
     func group() throws {
         let copies: [(Origin, UInt64)] = [(.first, 20), (.second, 24)]
         let cursor = Cursor([Origin.second.partition: 1])
@@ -51,7 +52,7 @@ struct FoldingTests {
         #expect(try log.follow(at: .at(0), only: Origin.second.partition).times == [Int64(24 * minute)])
     }
 
-    @Test("count as separate messages if their times differ by more than the window")
+    @Test("count as separate messages if their times differ by more than the duplicate window")
     func apart() throws {
         for copies in [[(Origin.first, UInt64(20)), (.second, 26)], [(.second, 26), (.first, 20)]] {
             #expect(try shown(try log(copies)) == [20, 26])
@@ -65,7 +66,7 @@ struct FoldingTests {
         var both = try log(copies, retention: Retention(seconds: 36 * 60))
         #expect(try shown(both, at: 50) == [20])
         #expect(try both.follow(at: .at(Int64(58 * minute))).times == [Int64(24 * minute)])
-        // A reader that has seen the dropped copy has seen the message.
+        // A reader that has already seen the dropped copy does not receive the other copy.
         let seen = try both.follow(cursor: Cursor([Origin.first.partition: 1]), at: .at(Int64(58 * minute)))
         #expect(seen.messages.isEmpty && seen.gaps.isEmpty)
     }

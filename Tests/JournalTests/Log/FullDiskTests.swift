@@ -49,7 +49,7 @@ struct FullDiskTests {
         }
     }
 
-    @Test("drops segments that its last checkpoint covers without any free space")
+    @Test("needs no free space to delete segments that its last checkpoint covers")
     mutating func covered() throws {
         var log = try Log.open(storage, settings: settings(reserve: 0)).log
         try log.store([author.creation(retention: retention)])

@@ -19,7 +19,7 @@ struct SegmentsTests {
         #expect(segments.all.map(\.number) == [1, 3])
     }
 
-    @Test("ignore messages that are dropped after their segment")
+    @Test("ignore a dropped message whose segment no longer exists")
     mutating func liveBytes() {
         segments.append(firstSequence: 1, size: 100)
         segments[1].liveBytes = 60
@@ -110,13 +110,13 @@ struct EpochsTests {
         #expect(epochs.ended(before: .at(5_000)).isEmpty)
         epochs.observe(new, at: HybridTime(milliseconds: 2_000, counter: 0))
         #expect(epochs.ended(before: .at(5_000)) == [old] && epochs.ended(before: .at(1_000)).isEmpty)
-        // A late record makes the old epoch last longer. An earlier time changes nothing.
+        // A late record extends the time of the old epoch. A record with an earlier time changes nothing.
         epochs.observe(old, at: HybridTime(milliseconds: 3_000, counter: 0))
         epochs.observe(old, at: .zero)
         #expect(epochs.ended(before: .at(3_000)).isEmpty && epochs.ended(before: .at(3_001)) == [old])
     }
 
-    @Test("are forgotten up to the highest one")
+    @Test("stay forgotten up to the highest forgotten epoch")
     func forgotten() {
         var epochs = Epochs(forgotten: [old.node: new.epoch])
         epochs.observe(old, at: .zero)
@@ -125,9 +125,9 @@ struct EpochsTests {
     }
 }
 
-@Suite("What is synced")
+@Suite("The synced position of a log")
 struct SyncProgressTests {
-    @Test("never decreases when syncs finish in another order")
+    @Test("never decreases when syncs finish out of order")
     func order() {
         var progress = SyncProgress()
         progress.advance(to: LogLocation(segment: 7, length: 50), through: 9)

@@ -47,7 +47,7 @@ struct LogPropertyTests {
         for topic in Self.topics {
             let expected = run.messages(of: topic)
             var page = try run.log.follow(topic)
-            // With small segments a page has few messages, because it needs many files.
+            // With small segments, a page holds only a few messages, because they are spread over many files.
             while page.more {
                 let next = try run.log.follow(topic, cursor: page.cursor, after: page.reached)
                 page = TopicPage(
@@ -107,8 +107,7 @@ struct LogPropertyTests {
                 let (log, recovered) = try Log.open(run.storage, settings: run.settings)
                 #expect(recovered.lastSequence >= durable, "seed \(seed)")
                 #expect(recovered.holes.isEmpty, "seed \(seed)")
-                // Append the truncated records again, as their publisher would send them again without an
-                // acknowledgement.
+                // Append the lost records again. Their publisher got no acknowledgement, so it would resend them.
                 let lost = run.given.filter { $0.sequence > recovered.lastSequence }
                 run.log = log
                 inFlight = nil

@@ -177,7 +177,7 @@ struct LogThreadTests {
         let gate = DiskMailbox<Bool>()
         let next = author.message()
         let sequences = DiskMailbox<[UInt64]>()
-        // Block the thread until both other calls are waiting. The first of them has something to write.
+        // Block the thread until the next two calls are both waiting. The first of them has something to write.
         thread.read(read) { _ in _ = gate.drain(until: LinkClock.now() + testTimeout) }
         thread.read(read) { page in
             thread.append([next])
@@ -211,7 +211,8 @@ struct LogThreadTests {
         #expect(!thread.hasRoom)
         #expect(try read(thread)?.get().sequences == [2])
         storage.capacity = .max
-        // The order of the two notices depends on whether the retry or a compaction is the first to find space.
+        // The two notices can come in either order. It depends on whether the retry or a compaction finds free space
+        // first.
         var (isDurable, hasRecovered) = (false, false)
         _ = notices.first { notice -> Bool? in
             if case .durable(13, _) = notice { isDurable = true }
@@ -235,7 +236,7 @@ struct LogThreadTests {
         storage.capacity = storage.size
         thread.append([author.message()])
         #expect(notices.first { if case .stalled(.full) = $0 { true } else { nil } } == true)
-        // The reader asks for the third message, which is not written yet. It gets the available ones at once.
+        // The reader asks for messages up to the third, which is not written yet. It gets the written ones at once.
         #expect(try read(thread, through: 3)?.get().sequences == [2])
         storage.capacity = .max
         #expect(notices.first { if case .recovered = $0 { true } else { nil } } == true)

@@ -8,7 +8,7 @@ struct PurgeTests {
     private var author = Author()
     private let storage = MemoryStorage()
 
-    /// A topic with messages, deleted in another segment than that of its creation, and a purge.
+    /// A log in which a topic is created, gets messages, is deleted in a later segment, and has its name purged.
     private mutating func purgedLog() throws -> Log {
         var log = try Log.open(storage, settings: .small).log
         try log.store([author.creation(), author.creation(.topic("kept"))])
@@ -26,7 +26,7 @@ struct PurgeTests {
         #expect(log.statistics(of: .news, generation: 1, at: .at(0)).messages == 0)
     }
 
-    @Test("still knows that they are deleted when it reads their old records again, with and without a checkpoint")
+    @Test("still knows that the topics are deleted after it rereads their old records, with or without a checkpoint")
     mutating func recovery() throws {
         var log = try purgedLog()
         check(log)
@@ -35,7 +35,7 @@ struct PurgeTests {
         check(try Log.open(storage, settings: .small).log)
     }
 
-    @Test("writes checkpoints that the build before can read until a purge has begun")
+    @Test("writes checkpoints that the previous build can read until a purge has begun")
     mutating func checkpointVersion() throws {
         func version() throws -> UInt8 {
             let name = try #require(try storage.list().first { $0.hasPrefix("checkpoint-") })
@@ -50,7 +50,7 @@ struct PurgeTests {
         #expect(try version() == 4)
     }
 
-    @Test("drops what a topic held of which it learns by fingerprint that it was deleted")
+    @Test("drops the messages of a topic whose deletion it learns only from a fingerprint")
     mutating func fingerprint() throws {
         var log = try Log.open(storage).log
         try log.store([author.creation(), author.message(), author.system(.purge(.begun))])

@@ -12,7 +12,7 @@ struct ReadingTests {
         log = try Log.open(MemoryStorage()).log
     }
 
-    @Test("receive everything after their cursor in local sequence")
+    @Test("receive everything after their cursor, in the order of the log")
     mutating func following() throws {
         try log.append([
             author.creation(), author.message(.first, time: 10), author.message(.second, time: 5),
@@ -47,7 +47,7 @@ struct ReadingTests {
         #expect(seen == Array(2...11))
     }
 
-    @Test("receive neither messages nor gaps of runs that their cursor marks as complete")
+    @Test("receive neither messages nor gaps from ended processes that their cursor marks as complete")
     mutating func completeRuns() throws {
         let later = Origin(node: Origin.second.node, epoch: Epoch(rawValue: 3 << 16))
         try log.append([
@@ -163,7 +163,7 @@ struct ReadingTests {
             page.messages.isEmpty && page.cursor == Cursor([Origin.first.partition: 1, Origin.second.partition: 1]))
     }
 
-    @Test("see two messages with the same id if their times differ by more than the window")
+    @Test("see two messages with the same id if their times differ by more than the duplicate window")
     mutating func foldingWindow() throws {
         try log.append([
             author.creation(), author.message(.first, time: 1_000, id: "m"),

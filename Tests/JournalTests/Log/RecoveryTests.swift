@@ -182,7 +182,8 @@ struct FailingDiskTests {
     private let storage = MemoryStorage()
 
     @Test(
-        "refuses a batch while the disk is full, reads on, and takes the same batch later", arguments: [0, 1, 40, 150])
+        "refuses a batch while the disk is full, still serves reads, and accepts the same batch later",
+        arguments: [0, 1, 40, 150])
     mutating func full(room: Int) throws {
         var log = try Log.open(storage).log
         try log.store([author.creation(), author.message()])

@@ -134,7 +134,7 @@ struct RetentionTests {
         #expect(log.vector.positions(of: old).isEmpty && !log.vector.positions(of: new).isEmpty)
         let page = try log.resolve(.cursor(Cursor([old.partition: 1])), at: .at(91 * day))
         #expect(page.forgotten == [old.partition])
-        // A reader that has read this run completely has missed nothing.
+        // A reader that has read all messages of this epoch has missed nothing.
         let complete = try log.resolve(.cursor(Cursor([old.partition: Cursor.completeOffset])), at: .at(91 * day))
         #expect(complete.forgotten.isEmpty)
     }
@@ -192,7 +192,7 @@ struct RetentionTests {
         #expect(try log.follow(one).sequences == [6, 7])
     }
 
-    @Test("keeps the messages of a topic that began in memory when it rewrites their segment")
+    @Test("keeps the messages of a topic that moved from memory to disk when it rewrites their segment")
     mutating func rewritingAfterMemory() throws {
         var settings = LogSettings.small
         settings.segmentBytes = 20_000
@@ -211,7 +211,7 @@ struct RetentionTests {
         #expect(try log.follow(other).sequences == onDisk && onDisk.count == 8)
     }
 
-    @Test("keeps the disk messages of a topic that began in memory when other topics need the memory")
+    @Test("keeps the disk messages of a topic that moved from memory to disk when other topics need the memory")
     mutating func evictingAfterMemory() throws {
         var settings = LogSettings.small
         settings.ringsBytes = 2_000
@@ -224,7 +224,7 @@ struct RetentionTests {
         #expect(try log.follow().sequences == [onDisk.sequence])
     }
 
-    @Test("tells a query which messages of a topic that began in memory are not on disk")
+    @Test("tells a query which messages are only in memory after a topic has moved to disk")
     mutating func surveyAfterMemory() throws {
         var log = try Log.open(storage, settings: .small).log
         try log.store([author.creation(durability: .memory, time: 2)])

@@ -24,7 +24,8 @@ struct ScanTests {
         return items
     }
 
-    /// Advances a peer's positions. In each journal, they must advance by one, or by a reported absent run.
+    /// Advances a peer's positions. In each journal, the position must advance by one, or skip a range that was
+    /// reported as absent.
     private func apply(_ items: [JournalChunk.Item], to held: inout [UInt64]) {
         for item in items {
             switch item {
@@ -75,7 +76,7 @@ struct ScanTests {
         #expect(positions(chunk.items) == [8, 9, 10] && chunk.items.count == 3 && !chunk.needsSnapshot)
     }
 
-    @Test("continues where the last one ended")
+    @Test("continues where the previous scan ended")
     mutating func tail() throws {
         var log = try Log.open(storage).log
         try log.store([author.creation(), author.message()])

@@ -40,7 +40,7 @@ struct TableTests {
         }
     }
 
-    @Test("replaces a cursor entry for several runs by one for each, so that later versions are still shown")
+    @Test("expands a cursor entry that covers several processes, so that later versions are still shown")
     mutating func completeRuns() throws {
         var log = try table()
         let last = Partition(

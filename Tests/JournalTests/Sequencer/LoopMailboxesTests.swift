@@ -39,7 +39,7 @@ struct LoopMailboxesTests {
         #expect(mailboxes.drain(0, atMost: count) == ([], false))
     }
 
-    @Test("wake a loop if its mailbox was empty, but not if it has left records there")
+    @Test("wake a loop if its mailbox was empty, but not if the mailbox still held records")
     func wakes() throws {
         var mailboxes = LoopMailboxes(loops: 2)
         #expect(mailboxes.append(try records(1...10)) == [0, 1])

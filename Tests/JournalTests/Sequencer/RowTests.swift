@@ -189,7 +189,7 @@ struct RowTests {
         #expect(sequencer.rowCount == 0)
     }
 
-    @Test("gives each user a part of a reserve above its limit")
+    @Test("lets each user create a few rows above its limit, until a shared reserve is used up")
     func reserve() throws {
         var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(rows: 100), [])
         let counts = ["a", "b", "c", "d", "e", "f"].map { user in

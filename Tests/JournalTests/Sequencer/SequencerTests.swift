@@ -76,7 +76,7 @@ struct SequencerTests {
         #expect(!new.isRepeat)
     }
 
-    @Test("writes its own silent copy of a peer's message if the publisher waits for `replicated`")
+    @Test("writes its own undelivered copy of a peer's message if the publisher waits for `replicated`")
     func ownDuplicate() throws {
         var (sequencer, batch) = try sequencer()
         let outcome2 = sequencer.admit(message(1, position: 1, id: "a"), at: wall, into: &batch)
@@ -109,7 +109,7 @@ struct SequencerTests {
         #expect(sequencer.heads(of: topic)[Partition(origin: peer, generation: 1)] == 2)
     }
 
-    @Test("skips an absent run, but not missing records before it")
+    @Test("skips a range of absent records only if no records are missing before the range")
     func absence() throws {
         var (sequencer, _) = try sequencer()
         let slot = Slot(of: topic)
@@ -261,7 +261,7 @@ struct MessageIDTests {
         #expect(try !isRepeat("b", in: &sequencer, at: wall(400_000)))
     }
 
-    @Test("is limited, and reports how far back it reaches")
+    @Test("remembers a limited number of messages, and reports how far back they reach")
     func bound() throws {
         var settings = SequencerSettings()
         settings.capacity = 3
@@ -287,7 +287,7 @@ struct MessageIDTests {
         return try sequencer.publish(draft, at: wall(0), into: &batch).get().isRepeat
     }
 
-    @Test("keeps all messages of two connections that both number theirs from 1", arguments: ["", "ada"])
+    @Test("keeps all messages of two connections that both start their message ids at 1", arguments: ["", "ada"])
     func counters(publisher: String) throws {
         var sequencer = try sequencer()
         for id in ["1", "2", "3"] {

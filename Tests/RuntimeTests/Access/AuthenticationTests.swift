@@ -113,7 +113,8 @@ struct AuthenticationTests {
         var table: [(String?, String?, Bool)] = [(nil, nil, true), ("", nil, true), ("broker:6336", nil, true)]
         table += own.flatMap { [($0, nil, true), ($0, "http://\($0)", true)] }
         table += foreign.flatMap { [($0, nil, false), ($0, "http://\($0)", false), ($0, "https://app.example", true)] }
-        // Only programs may use a short name. In a local network, another host could claim it.
+        // Only programs, not web pages, may use a short host name. In a local network, another host could claim that
+        // name.
         table.append(("broker:6336", "http://broker:6336", false))
         return table
     }()

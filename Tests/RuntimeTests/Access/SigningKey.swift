@@ -2,7 +2,7 @@ import COpenSSL
 import Model
 import Runtime
 
-/// A new key pair, as an issuer of tokens has it.
+/// A new key pair for an issuer of tokens.
 final class SigningKey {
     private let algorithm: TokenAlgorithm
     private let key: OpaquePointer

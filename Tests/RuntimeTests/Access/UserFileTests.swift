@@ -30,7 +30,7 @@ struct UserFileTests {
         #expect(PasswordHash(password: "a").description != PasswordHash(password: "a").description)
     }
 
-    @Test("names both versions if they differ, and the number of an invalid line")
+    @Test("reports an unsupported version with both versions, and an invalid line with its number")
     func formats() throws {
         defer { try? FileManager.default.removeItem(atPath: path) }
         try Data("roost-users 2\n".utf8).write(to: URL(fileURLWithPath: path))

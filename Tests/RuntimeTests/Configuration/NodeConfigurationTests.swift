@@ -104,8 +104,7 @@ struct NodeConfigurationTests {
         #expect(try configuration(environment: [key.variable: good]).limits == file)
         #expect(try configuration(flags: [key: [good]]).limits == file)
         let error = #expect(throws: ConfigurationError.self) { try configuration(flags: [key: [bad]]) }
-        // A ping interval that is longer than the pong timeout violates the relation between the two. The error names
-        // both keys.
+        // The ping interval must not be longer than the pong timeout. The error names both keys.
         #expect(try #require(error).description.contains(key.rawValue))
     }
 

@@ -3,7 +3,7 @@ import Testing
 
 @Suite("A durability gauge")
 struct DurabilityGaugeTests {
-    @Test("wakes the loop only if it waits, and reports once that it has started to wait")
+    @Test("wakes the event loop only if the loop is waiting, and reports the start of each wait once")
     func waits() {
         let gauge = DurabilityGauge()
         var begun = 0

@@ -8,7 +8,8 @@ import let Simulator.testTimeout
 import Synchronization
 import Testing
 
-/// A front on its own port, with a node that sequences in memory and has no log.
+/// A front (the part of a node that serves client connections) on its own port. Its node sequences records in memory
+/// and has no log.
 struct FrontFixture {
     let front: Front
     let listener: FrontListener
@@ -79,8 +80,8 @@ struct FrontFixture {
 }
 
 extension FrontSettings {
-    /// Extends all timeouts for silent clients that the test has not set itself, so that none of them expires on a busy
-    /// machine.
+    /// Extends the timeouts for silent clients, so that none expires on a busy machine. Timeouts that the test has set
+    /// itself stay unchanged.
     fileprivate mutating func waitForBusyClients() {
         let (usual, long) = (FrontSettings(), Duration.seconds(3_600))
         if headTimeout == usual.headTimeout { headTimeout = long }
@@ -127,7 +128,7 @@ final class RawConnection {
     }
 }
 
-/// A node with one loop, whose ledger belongs to this loop.
+/// A node with a single event loop, which has the ledger to itself.
 final class LoneNode: NodeServices {
     let identity = NodeIdentity(id: NodeID(rawValue: 1), name: "lone", cluster: "test")
     private let mail: EndlessMail?

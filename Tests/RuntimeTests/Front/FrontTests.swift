@@ -325,7 +325,8 @@ struct FrontTests {
                     try await idle.send("GET /healthz HTTP/1.1\r\nHost: x\r\n\r\n")
                     #expect(try await idle.read(head)?.hasPrefix("HTTP/1.1 200 ") == true)
                     try await fixture.connect { silent in
-                        // Only the loop can answer this request, so the silent connection was accepted before it.
+                        // Only the event loop can answer this request. Once it has answered, it has also accepted the
+                        // silent connection.
                         _ = await fixture.front.ports[0].figures()
                         await fixture.front.stop()
                         let (end, body, nothing) = (

@@ -13,7 +13,7 @@ private final class StillCalendar: Sendable {
         WallTime(milliseconds: isLater.load(ordering: .sequentiallyConsistent) ? 1_800_086_400_000 : 1_800_000_000_000)
     }
 
-    /// One second after the time at which the clock stands. Tokens with this expiry expire when the clock jumps.
+    /// One second after the time that the stopped clock shows. Tokens with this expiry expire when the clock jumps.
     var soon: WallTime { WallTime(milliseconds: 1_800_000_001_000) }
 
     func jumpAhead() { isLater.store(true, ordering: .sequentiallyConsistent) }

@@ -14,7 +14,7 @@ struct HubTests {
     }
 
     @Test(
-        "keeps connections and forms consistent during random joins and leaves",
+        "keeps connections and their wire formats consistent during random joins and leaves",
         arguments: 1...20 as ClosedRange<UInt64>)
     func inStep(seed: UInt64) {
         var random = RandomSource(seed: seed)
@@ -42,7 +42,7 @@ struct HubTests {
         }
     }
 
-    @Test("iterates over the members from the start of the iteration")
+    @Test("iterates over the members that it had when the iteration started")
     func walk() {
         var hub = Hub()
         let list = ListID(index: 3)

@@ -69,7 +69,7 @@ struct PersistentConnectionTests {
     func longPipeline() async throws {
         try await FrontFixture.run { fixture in
             try await fixture.connect { connection in
-                // More requests than may be pending at once.
+                // Send more requests than are allowed to be pending at once.
                 let missing = get.replacing("/healthz", with: "/nowhere")
                 try await connection.send(String(repeating: get + missing, count: 100) + upgrade + "\r\n")
                 for _ in 0..<100 {

@@ -69,7 +69,7 @@ struct StreamIntegrityTests {
     func integrity(topicCount: Int, batching: SendBatching) async throws {
         var settings = FrontSettings()
         settings.sendBatching = batching
-        settings.outboundHighMark = 1 << 30  // nobody is to leave the live stream here
+        settings.outboundHighMark = 1 << 30  // large enough that no reader falls behind
         settings.outboundLowMark = 1 << 20
         let topics = (0..<topicCount).map { "news/\($0)" }
         let expected = sizes(400, UInt64(topicCount)).enumerated().map { payload($0.offset, $0.element) }
@@ -101,7 +101,7 @@ struct StreamIntegrityTests {
                     count += 1
                     if count == 12 { break }
                 }
-                // Publish several messages in one turn of the loop, so that they are sent together.
+                // Publish several messages in one iteration of the event loop, so that they are sent together.
                 for start in stride(from: 0, to: expected.count, by: 8) {
                     let batch = try (start..<start + 8).map { number in
                         Command.publish(

@@ -97,7 +97,7 @@ struct GossipSocketTests {
         second.socket.close()
         let restarted = try TestGossip(2, boot: 222, at: place)
         defer { restarted.socket.close() }
-        // Without a session with the new run, the socket sends a hello instead of a packet.
+        // The socket has no session with the peer's new process, so it sends a hello instead of the packet.
         try awaitLink("the new run") {
             first.socket.send([2], to: second.node, boot: restarted.identity.boot, at: place)
             return restarted.packets(from: first.node).contains([2]) ? () : nil
@@ -152,7 +152,8 @@ struct GossipSocketTests {
         try first.events.await("the real packet") { _ in
             first.packets(from: second.node) == [Array("packet".utf8)] ? () : nil
         }
-        // Late packets within the window are accepted. Repeated ones, and those behind the window, are not.
+        // Late packets within the replay window are accepted. Repeated packets, and packets older than the window, are
+        // refused.
         raw.send(peer.frame("late", to: first.identity, counter: 2000 - 1023))
         try first.events.await("a late packet") { _ in first.packets(from: second.node).count == 2 ? () : nil }
         for counter in [2000, 2000 - 1023, 2000 - 1024] as [UInt64] {
@@ -225,7 +226,7 @@ struct GossipSocketTests {
             peer.socket.sendHello(to: hub.hostPort)
             try hub.awaitMet(peer)
         }
-        // The first session was evicted. Packets to the node open it again, with the same keys and with unused
+        // The first session was evicted. Sending packets to its node opens it again, with the same keys and with unused
         // counters.
         try awaitLink("a packet to the evicted") {
             hub.socket.send([5], to: peers[0].node, boot: peers[0].identity.boot, at: peers[0].hostPort)

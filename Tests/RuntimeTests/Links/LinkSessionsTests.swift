@@ -27,7 +27,7 @@ struct LinkSessionsTests {
         #expect(atAlice.apply(atBob.answer(to: greeting, firstCounter: 1)) == .init(confirmed: true))
     }
 
-    @Test("replace the session of an earlier run, whose replayed hellos have no effect")
+    @Test("replace the session of a node's earlier process, whose replayed hellos have no effect")
     func replay() throws {
         var atBob = sessions(bob)
         var atAlice = sessions(alice)
@@ -96,7 +96,7 @@ struct LinkSessionsTests {
         }
     }
 
-    @Test("keep two runs of one node apart, and evict the more silent one for a third")
+    @Test("keep two processes of one node apart, and evict the one that was silent longer when a third appears")
     func duplicates() {
         var atBob = LinkSessions(identity: bob, bound: 8, frameLimit: 2 * 1024 * 1024, sessionsPerNode: 2)
         let runs = [555, 556, 557].map { LinkSample.identity(1, boot: $0) }
@@ -111,7 +111,8 @@ struct LinkSessionsTests {
         _ = open(&there, runs[2], &atBob, bob)
         #expect(atBob[runs[0].end] != nil && atBob[runs[1].end] == nil && atBob[runs[2].end] != nil)
         for hello in recorded where hello.sender == runs[1].end { #expect(!atBob.apply(hello).opened) }
-        // A copy of this node can open a session too, so that membership can decide which of the two must stop.
+        // A second process with this node's id can open a session too, so that membership can decide which of the two
+        // must stop.
         let copy = LinkSample.identity(2, boot: 999)
         var atCopy = LinkSessions(identity: copy, bound: 8, frameLimit: 2 * 1024 * 1024, sessionsPerNode: 2)
         _ = open(&atCopy, copy, &atBob, bob)

@@ -100,7 +100,7 @@ enum LinkPort {
 enum LinkSample {
     static let keys = ring(1)
 
-    /// One key for each argument, in which all bytes are equal.
+    /// A key ring with one key for each argument. Each key consists of that byte, repeated.
     static func ring(_ byte: UInt8...) -> ClusterKeyRing {
         do {
             return try ClusterKeyRing(byte.map { [UInt8](repeating: $0, count: 32) })
@@ -146,7 +146,7 @@ struct TestBus {
 
     func connect(to other: TestBus) { bus.connect(other.node, at: other.hostPort) }
 
-    /// Waits for a session with one run of a peer.
+    /// Waits for a session with a particular process of a peer.
     func awaitOpened(_ peer: LinkIdentity) throws {
         try events.await("a session with \(peer.node)") { events in
             events.contains(.opened(peer.node, peerBoot: peer.boot, version: WireVersions.spoken.highest)) ? () : nil

@@ -33,7 +33,7 @@ struct NanomsgBusTests {
         try restarted.awaitOpened(first.identity)
         first.bus.send([(restarted.node, Array("again".utf8))])
         #expect(try restarted.awaitFrames(1, from: first.node) == [Array("again".utf8)])
-        // A frame of the peer's earlier run, encrypted for its session.
+        // A frame from the peer's earlier process, encrypted for the old session.
         let ghost = TestPeer(second.identity, channel: .bus)
         let push = RawPush(to: first.hostPort)
         push.send(ghost.frame("ghost", to: first.identity, counter: 5))
@@ -131,7 +131,7 @@ struct NanomsgBusTests {
         bus.bus.connect(peer.identity.node, at: place)
         let hello = try peer.open(pull.receive())
         #expect(hello.sender == bus.identity.end && hello.echo == nil && !hello.hasSession)
-        // Hellos with the echo of an earlier run, and of a ticket that never existed.
+        // These hellos echo the boot id of an earlier process, or a ticket that never existed.
         let push = RawPush(to: bus.hostPort)
         let recorded = [
             peer.hello(), peer.hello(echo: .init(boot: Boot(high: 1, low: 2), ticket: hello.ticket), hasSession: true),
@@ -336,7 +336,7 @@ struct NanomsgBusTests {
         let raw = try dial(hostPort)
         defer { Glibc.close(raw) }
         #expect(write(raw, content, content.count) == content.count)
-        // The bus sends its own header, and then closes the connection because the other header is wrong.
+        // The bus sends its own header, and then closes the connection because the header that it received is wrong.
         shutdown(raw, Int32(SHUT_WR))
         var buffer = [UInt8](repeating: 0, count: 64)
         while read(raw, &buffer, buffer.count) > 0 {}

@@ -28,7 +28,7 @@ struct AuditLogTests {
         return records.all.compactMap(\.message).filter { $0.generation == generation }.map(\.event)
     }
 
-    @Test("keeps the first entries of a node that did not know yet that its cluster had deleted the topic")
+    @Test("keeps a node's first entries when the node learns that its cluster had deleted the audit topic")
     func joining() {
         audit.record(AuditEntry(AuditedAction(.createTopic, on: "a"), by: "ann", from: nil))
         audit.record(AuditEntry(AuditedAction(.deleteTopic, on: "a"), by: "ann", from: nil))

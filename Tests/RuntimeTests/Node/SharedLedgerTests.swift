@@ -7,7 +7,7 @@ import Testing
 
 @Suite("The shared ledger")
 struct SharedLedgerTests {
-    @Test("defers waking the log thread to the end of the turn if nobody waits for the records")
+    @Test("defers waking the log thread to the end of the loop iteration if nobody waits for the records")
     func deferredWakeup() throws {
         let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
         let wakeups = Mutex<[Bool]>([])
@@ -69,7 +69,7 @@ struct SharedLedgerTests {
     }
 }
 
-/// Reports whether each wakeup leaves the log thread asleep, and drops the records.
+/// Discards records. For each wakeup, reports whether waking the log thread is deferred.
 private struct WakeupRecorder: RecordQueues {
     let woken: @Sendable (_ defersLog: Bool) -> Void
     let hasRoom = true

@@ -122,8 +122,7 @@ extension VirtualProcess {
         }
     }
 
-    /// Whether this node has purged the names of deleted topics, how many such names it still keeps, and how many it
-    /// has forgotten.
+    /// Whether this node has purged the names of deleted topics, and how many of those names it has kept and forgotten.
     package var deletedTopics: (isPurged: Bool, kept: Int, forgotten: Int) {
         let registry = ledger.sequencer.registry
         return (registry.isPurged, registry.deletedCount, registry.forgottenCount)

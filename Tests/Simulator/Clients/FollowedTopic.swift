@@ -59,7 +59,7 @@ package struct FollowedTopic {
         return from == seen + 1 && from <= to ? nil : "a gap \(from)-\(to) at \(partition) comes after \(seen)"
     }
 
-    /// Adds offsets that the node skipped correctly, for example duplicates.
+    /// Advances past offsets that the node was right to skip, for example those of duplicates.
     mutating func passed(_ cursor: Cursor) {
         for (partition, offset) in cursor.sorted { self.cursor.advance(partition, to: offset) }
     }

@@ -10,8 +10,8 @@ package final class WorkClients {
         self.world = world
         group = GroupClients(of: try TopicName("jobs"), in: world)
         requests = RequestClients(of: try TopicName("help"), in: world)
-        // Two nodes may write the same progress of a queue group to `$groups`. The checks must not report that as a
-        // duplicate message.
+        // Two nodes may write identical progress records for a queue group to `$groups`. The checks must not report
+        // them as duplicate messages.
         world.acknowledgements.ignored.insert(try TopicName("$groups"))
     }
 

@@ -3,7 +3,7 @@ import Dialects
 import Journal
 import Model
 
-/// The event loops of a process, with its clients' connections.
+/// The event loops of a process, with the connections of its clients.
 package final class Front {
     private(set) var loops: [VirtualLoop] = []
     private var sessionCount = 0

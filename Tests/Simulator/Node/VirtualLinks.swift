@@ -1,8 +1,8 @@
 import Clustering
 import Model
 
-/// The encrypted sessions of a process with its peers. For each channel (bus and gossip), it records which process of
-/// each peer is at the other end.
+/// The encrypted sessions of a process with its peers. For each channel (bus and gossip) and each peer, it stores the
+/// boot id of the peer's process.
 struct VirtualLinks {
     /// A packet on the network.
     enum Packet {

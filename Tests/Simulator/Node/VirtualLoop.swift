@@ -4,7 +4,8 @@ import Dialects
 import Journal
 import Model
 
-/// An event loop of a process, with its shard, its lists of receivers and its connections.
+/// An event loop of a process, with its shard (its part of the broker state), its lists of receivers and its
+/// connections.
 final class VirtualLoop {
     private unowned let process: VirtualProcess
     private unowned let world: World

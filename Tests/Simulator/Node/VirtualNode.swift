@@ -10,7 +10,7 @@ package final class VirtualNode {
         package var log = LogSettings()
         package var membership = MembershipSettings()
         package var loops = 1
-        /// The error of the node's clock.
+        /// How far the node's clock is from the correct time.
         package var skew: Duration = .zero
         /// Whether the clock is corrected before each start, as on a machine that asks a time server at boot.
         package var setsClockAtStart = false

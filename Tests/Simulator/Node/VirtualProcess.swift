@@ -43,7 +43,7 @@ package final class VirtualProcess {
         storedThrough = recovered.lastSequence
         let hostPort = VirtualLinks.hostPort(of: node.index)
         // The deliberate bug `reusesOffsets` keeps the old epoch. Membership would notice two processes with the same
-        // start time, so give it the current time instead.
+        // start time, so it gets the current time instead of the epoch's time.
         let started = node.settings.flaw == .reusesOffsets ? node.wall : identity.epoch.start
         do {
             let local = try LocalMember(
