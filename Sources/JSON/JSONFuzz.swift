@@ -17,7 +17,7 @@ package func fuzzJSON(_ bytes: UnsafeRawBufferPointer) -> Bool {
     var writer = JSONWriter()
     rewrite(view, with: &writer)
     let copy = reread(writer.bytes)
-    precondition(copy.structurallyEquals(view) && view.structurallyEquals(copy), "rewritten text has another value")
+    precondition(copy.structurallyEquals(view) && view.structurallyEquals(copy), "rewriting changes the value")
     return true
 }
 
@@ -26,10 +26,10 @@ private func rewrite(_ view: JSONView, with writer: inout JSONWriter) {
     switch view.kind {
     case .null: writer.null()
     case .bool:
-        guard let value = view.bool else { preconditionFailure("a boolean without value") }
+        guard let value = view.bool else { preconditionFailure("a boolean has no value") }
         writer.bool(value)
     case .string:
-        guard let value = view.string else { preconditionFailure("a string without text") }
+        guard let value = view.string else { preconditionFailure("a string has no text") }
         writer.string(value)
     case .number:
         rewriteNumber(view, with: &writer)
@@ -44,7 +44,7 @@ private func rewrite(_ view: JSONView, with writer: inout JSONWriter) {
         writer.beginObject()
         for member in view.members() {
             check(member.value, of: view)
-            precondition(view[member.key] != nil, "a key is not found again")
+            precondition(view[member.key] != nil, "the lookup of an existing key fails")
             writer.key(member.key)
             rewrite(member.value, with: &writer)
         }
@@ -70,7 +70,7 @@ private func rewriteNumber(_ view: JSONView, with writer: inout JSONWriter) {
 private func check(_ part: JSONView, of whole: JSONView) {
     precondition(whole.range.lowerBound < part.range.lowerBound && part.range.upperBound < whole.range.upperBound)
     let alone = reread(Array(part.bytes))
-    precondition(alone.kind == part.kind && alone.bytes == part.bytes, "a part read alone is another value")
+    precondition(alone.kind == part.kind && alone.bytes == part.bytes, "a part changes when parsed alone")
 }
 
 private func reread(_ text: [UInt8]) -> JSONView {

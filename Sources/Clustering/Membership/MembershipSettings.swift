@@ -62,15 +62,15 @@ package struct MembershipSettings: Sendable {
 
     /// Checks that the settings are consistent.
     func assertSound() {
-        precondition(probeTimeout * 2 <= probeInterval, "a probe must leave its relays as long as the direct ping had")
+        precondition(probeTimeout * 2 <= probeInterval, "the probe interval must be at least twice the probe timeout")
         precondition(
             probeTimeout > .zero && gossipInterval > .zero && greetInterval > .zero, "an interval must be positive")
         precondition(suspectPingInterval > .zero && challengeInterval > .zero, "an interval must be positive")
         precondition(syncInterval > .zero && reconnectInterval > .zero, "an interval must be positive")
-        precondition(suspicionMultiplier >= 1 && suspicionMaximumFactor >= 1, "a suspicion must last")
+        precondition(suspicionMultiplier >= 1 && suspicionMaximumFactor >= 1, "suspicion factors must be at least 1")
         precondition(
-            suspicionConfirmations < MemberUpdate.maximumAccusers, "the accusers of a suspicion must fit its record")
-        precondition(relays >= 0 && gossipFanOut >= 1 && retransmitMultiplier >= 1, "a change must be told to somebody")
-        precondition(challengePings >= 1 && healthMaximum >= 0 && maximumMembers >= 2, "a bound must leave room")
+            suspicionConfirmations < MemberUpdate.maximumAccusers, "a member update must have room for all accusers")
+        precondition(relays >= 0 && gossipFanOut >= 1 && retransmitMultiplier >= 1, "a gossip count is too small")
+        precondition(challengePings >= 1 && healthMaximum >= 0 && maximumMembers >= 2, "a limit is too small")
     }
 }

@@ -102,7 +102,7 @@ extension Replication {
     private mutating func send(_ sequence: UInt64, _ body: [UInt8], on index: LaneIndex, in turn: inout ReplicationTurn)
     {
         let frame = lanes[index].frame(sequence, body, credit: credit(on: index))
-        precondition(frame.count <= settings.frameLimit, "every frame fits the bus: its body takes nothing larger")
+        precondition(frame.count <= settings.frameLimit, "the frame exceeds the size limit of the bus")
         turn.effects.append(.send(lanes[index].peer, frame))
     }
 

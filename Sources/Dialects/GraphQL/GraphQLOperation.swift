@@ -97,7 +97,7 @@ struct GraphQLOperation {
     private static func result(_ plan: GraphQLPlan, _ root: GraphQLObject) -> [UInt8] {
         var execution = GraphQLExecution(plan, root: root)
         guard case .done(let result) = execution.advance() else {
-            preconditionFailure("an event has all its fields")
+            preconditionFailure("the event lacks a field")
         }
         return result
     }

@@ -39,7 +39,7 @@ struct MQTTSession {
 
     mutating func receive(_ packet: MQTTPacket, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         switch packet {
-        case .connect, .disconnect: preconditionFailure("the conversation begins and ends the session")
+        case .connect, .disconnect: preconditionFailure("the conversation must handle these packets")
         case .ping: turn.send(MQTTEncoder.pingResponse)
         case .publish(let publish): try publisher.publish(publish, &turn)
         case .acknowledgement(.pubrel, let id, _): publisher.release(id, &turn)

@@ -32,7 +32,7 @@ struct MQTTSystemTopics {
             "cluster/alive": "\(report.cluster.members.count { $0.state == "alive" })",
         ]
         for (path, value) in values {
-            guard let name = try? TopicName("$SYS/broker/\(path)") else { preconditionFailure("\(path) is a name") }
+            guard let name = try? TopicName("$SYS/broker/\(path)") else { preconditionFailure("invalid path \(path)") }
             let matches = filters.matches(name)
             guard !matches.isEmpty, sent[name] != value else { continue }
             var packet = MQTTPacket.Publish(topic: name.text, isRetained: sent[name] == nil, payload: Array(value.utf8))

@@ -74,7 +74,7 @@ package final class NewLoomConversation: TranslatingDialect {
 
     package func initialRequests() -> [Request] {
         guard let filter = try? TopicFilter("\(endpoint.level)/+") else {
-            preconditionFailure("a level and + are a filter")
+            preconditionFailure("the endpoint's topic filter is invalid")
         }
         let subscribe = Command.Subscribe(filters: [filter], presence: endpoint == .chat ? .typing : .none)
         return [

@@ -84,7 +84,7 @@ package final class PusherConversation: Dialect {
         let advice = "\"protocol\" must be a number from \(Self.versions.lowerBound) to \(Self.versions.upperBound)"
         guard let number = Int(version) else { return Self.close(.versionInvalid, advice) }
         guard Self.versions.contains(number) else { return Self.close(.versionUnsupported, advice) }
-        guard let name = SessionName(session) else { preconditionFailure("the front creates valid session names") }
+        guard let name = SessionName(session) else { preconditionFailure("the session name is invalid") }
         let socket = PusherSocketID(name)
         client = PusherClient(app: app, socket: socket, report: apps.report)
         return [.send(PusherFrames.established(socket))]

@@ -54,7 +54,7 @@ struct PusherSubscription {
 
     /// Returns the first command.
     mutating func start() -> Command {
-        guard let setup else { preconditionFailure("a subscription starts before it is confirmed") }
+        guard let setup else { preconditionFailure("the subscription has not started") }
         guard !isRepeated, channel.isCache || identity != nil else { return nextCommand(setup) }
         var subscribe = Self.subscribe(to: channel)
         subscribe.conditions = [.anyEvent([])]

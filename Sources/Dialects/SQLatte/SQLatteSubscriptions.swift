@@ -21,7 +21,7 @@ struct SQLatteSubscriptions {
 
     /// The filter for `$schedules`. It is a wildcard, so that clients can subscribe before the topic exists.
     private static let schedules: TopicFilter = {
-        guard let filter = try? TopicFilter("$schedules/#") else { preconditionFailure("$schedules/# is a filter") }
+        guard let filter = try? TopicFilter("$schedules/#") else { preconditionFailure("invalid topic filter") }
         return filter
     }()
 

@@ -9,7 +9,7 @@ import Model
 /// query runs with the permissions of the user who asked.
 enum SQLatteTranslation {
     static let topic: TopicName = {
-        guard let topic = try? TopicName("$query/translate") else { preconditionFailure("$query/translate is a name") }
+        guard let topic = try? TopicName("$query/translate") else { preconditionFailure("invalid topic name") }
         return topic
     }()
 

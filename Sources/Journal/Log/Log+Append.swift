@@ -10,7 +10,7 @@ extension Log {
         if let failure { throw failure }
         var previous = appendedThrough
         for sequenced in batch {
-            precondition(sequenced.sequence > previous, "local sequences ascend")
+            precondition(sequenced.sequence > previous, "local sequence numbers must increase")
             previous = sequenced.sequence
         }
         let size = batch.reduce(64) { $0 + ($1.record.isOfMemory ? 0 : RecordBuffer.cost(of: $1.record)) }

@@ -35,7 +35,7 @@ package struct Log: Sendable {
     var reserve: DiskReserve
 
     init(storage: any Storage, settings: LogSettings) {
-        precondition(settings.segmentBytes <= 1 << 30, "a place in a segment is a number of 32 bits")
+        precondition(settings.segmentBytes <= 1 << 30, "byte offsets in a segment must fit into 32 bits")
         self.storage = storage
         self.settings = settings
         reserve = DiskReserve(size: settings.reserveBytes)

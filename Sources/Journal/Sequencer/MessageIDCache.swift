@@ -24,7 +24,7 @@ struct MessageIDCache {
     private var lastEviction: HybridTime?
 
     init(settings: SequencerSettings) {
-        precondition(settings.capacity > 0, "the index of message ids needs room")
+        precondition(settings.capacity > 0, "the capacity of the message id cache must be positive")
         self.settings = settings
     }
 

@@ -25,7 +25,7 @@ public struct JSONValue: Sendable, Codable, CustomStringConvertible {
         do {
             view = try JSONView(parsing: bytes, depthLimit: 128)
         } catch {
-            preconditionFailure("what was written is no JSON: \(error)")
+            preconditionFailure("the writer produced invalid JSON: \(error)")
         }
     }
 

@@ -79,7 +79,7 @@ package struct PasswordHash: Equatable, Sendable, CustomStringConvertible {
                     salt.count, UInt64(rounds), UInt64(blockSize), UInt64(parallelism), UInt64(2 * maximumMemory),
                     hash.baseAddress, hashBytes)
             }
-            precondition(succeeded == 1, "the parameters were checked")
+            precondition(succeeded == 1, "scrypt failed with validated parameters")
             count = hashBytes
         }
     }

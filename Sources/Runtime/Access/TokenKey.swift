@@ -43,7 +43,7 @@ package struct TokenKey: Sendable {
 
     /// A shared secret of at least ``minimumSecretBytes``.
     package static func secret(_ secret: [UInt8]) -> TokenKey {
-        precondition(secret.count >= minimumSecretBytes, "a shorter secret could be guessed")
+        precondition(secret.count >= minimumSecretBytes, "the secret is too short")
         return TokenKey(identifier: nil, material: .secret(secret))
     }
 

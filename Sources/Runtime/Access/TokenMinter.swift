@@ -14,7 +14,7 @@ package struct TokenMinter: Sendable {
 
     /// - Parameter key: a key with a shared secret.
     package init(key: TokenKey) {
-        precondition(key.algorithm == .hs256, "only a secret can sign")
+        precondition(key.algorithm == .hs256, "signing requires a shared secret")
         self.key = key
     }
 
@@ -66,7 +66,7 @@ package struct TokenMinter: Sendable {
         let head = base64URLEncode(Array(#"{"alg":"HS256","typ":"JWT"}"#.utf8))
         let signed = head + "." + base64URLEncode(writer.bytes)
         guard let signature = key.signature(of: Array(signed.utf8)) else {
-            preconditionFailure("a secret can always sign")
+            preconditionFailure("signing with the shared secret failed")
         }
         return signed + "." + base64URLEncode(signature)
     }

@@ -61,7 +61,7 @@ package struct UserFile: Sendable {
 
     /// Adds a user, or replaces the user with the same name.
     package mutating func set(_ user: User) {
-        precondition(Self.isValid(name: user.name), "the name was checked")
+        precondition(Self.isValid(name: user.name), "the user name is invalid")
         users[user.name] = user
     }
 

@@ -13,7 +13,7 @@ struct ClientBranches {
     mutating func insert(_ branch: BranchID, _ form: BranchForm, as connection: ConnectionID) {
         precondition(entries.count < BranchID.limit, "too many branches")
         let branchIndex = position(of: branch)
-        precondition(branchIndex == entries.count || entries[branchIndex].branch != branch, "branch numbers are unique")
+        precondition(branchIndex == entries.count || entries[branchIndex].branch != branch, "duplicate branch number")
         entries.insert((branch, connection, form), at: branchIndex)
     }
 

@@ -9,6 +9,6 @@ func httpDate(_ time: WallTime) -> String {
     let weekday = weekdays[Int((max(0, time.milliseconds) / 86_400_000 + 4) % 7)]
     let text = Timestamp.text(WallTime(milliseconds: max(0, time.milliseconds)))
     let parts = text.split { "-T.".contains($0) }
-    guard parts.count == 5, let month = Int(parts[1]) else { preconditionFailure("the calendar has five parts") }
+    guard parts.count == 5, let month = Int(parts[1]) else { preconditionFailure("malformed timestamp") }
     return "\(weekday), \(parts[2]) \(months[month - 1]) \(parts[0]) \(parts[3]) GMT"
 }

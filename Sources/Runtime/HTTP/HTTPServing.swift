@@ -137,7 +137,7 @@ extension HTTPField.Name {
     static var xForwardedFor: Self { name("X-Forwarded-For") }
 
     private static func name(_ text: String) -> Self {
-        guard let name = Self(text) else { preconditionFailure("\(text) is a header's name") }
+        guard let name = Self(text) else { preconditionFailure("invalid header name: \(text)") }
         return name
     }
 }

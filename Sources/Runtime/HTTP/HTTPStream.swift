@@ -59,7 +59,7 @@ final class HTTPStream: Channel, ChannelCore {
     }
 
     var pipeline: ChannelPipeline {
-        guard let pipeline = storedPipeline.withLock({ $0 }) else { preconditionFailure("a stream has a pipeline") }
+        guard let pipeline = storedPipeline.withLock({ $0 }) else { preconditionFailure("the stream has no pipeline") }
         return pipeline
     }
 

@@ -86,7 +86,7 @@ final class QueryMemory {
 
     private static let key: pthread_key_t = {
         var key = pthread_key_t()
-        precondition(pthread_key_create(&key, nil) == 0, "the process has room for one more key")
+        precondition(pthread_key_create(&key, nil) == 0, "the thread-local key cannot be created")
         return key
     }()
 
@@ -106,7 +106,7 @@ final class QueryMemory {
         methods.xRoundup = { ($0 + 7) & ~7 }
         methods.xInit = { _ in SQLITE_OK }
         methods.xShutdown = { _ in }
-        precondition(roost_sqlite_allocate(&methods) == SQLITE_OK, "SQLite is set up before its first use")
+        precondition(roost_sqlite_allocate(&methods) == SQLITE_OK, "SQLite must be set up before its first use")
         return true
     }()
 

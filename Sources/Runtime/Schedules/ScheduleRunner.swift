@@ -142,7 +142,7 @@ final class ScheduleRunner: Sendable {
 
     /// Publishes the result of a run to `$schedules`. The message id identifies the run, so duplicates are dropped.
     private func publishResult(_ firing: Scheduler.Firing, _ outcome: Outcome, on port: FrontPort) async {
-        guard let topic = try? TopicName(Self.topic) else { preconditionFailure("\(Self.topic) is a topic's name") }
+        guard let topic = try? TopicName(Self.topic) else { preconditionFailure("invalid topic: \(Self.topic)") }
         let system = Principal(user: Self.publisher, roles: [AccessPolicy.admin])
         if engine.ledger.read({ $0.registry.topic(topic) }) == nil {
             let create = Command.CreateTopic(

@@ -30,7 +30,7 @@ enum HandshakeKey {
         text += suffix
         let hash = [UInt8](unsafeUninitializedCapacity: 20) { hash, count in
             let status = EVP_Digest(text, text.count, hash.baseAddress, nil, sha1, nil)
-            precondition(status == 1, "the crypto library has SHA-1")
+            precondition(status == 1, "the crypto library lacks SHA-1")
             count = 20
         }
         return base64(hash)

@@ -60,7 +60,7 @@ struct TokenCommand: AsyncParsableCommand {
                 "warning: the configuration on this machine defines no role \"\(name)\", only \(known.joined(separator: ", "))"
             )
         }
-        guard let lifetime = lifetime(expires) else { preconditionFailure("the option was validated") }
+        guard let lifetime = lifetime(expires) else { preconditionFailure("invalid token lifetime") }
         let now = systemClock().wall
         let expiry = now + .seconds(lifetime)
         let principal = Principal(user: user, groups: group, roles: role, expiry: expiry)

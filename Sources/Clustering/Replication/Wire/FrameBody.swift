@@ -46,7 +46,7 @@ package struct FrameBody {
     /// In place of a record that is too large, the frame says that the record's position no longer exists. The peer can
     /// then accept the records that follow.
     package mutating func append(_ item: LaneItem) {
-        precondition(!isFull, "an item begins below the target")
+        precondition(!isFull, "the frame body is already full")
         if isEmpty { writer = ByteWriter(reservingCapacity: 512) }
         let start = writer.bytes.count
         item.encode(into: &writer, version: version)

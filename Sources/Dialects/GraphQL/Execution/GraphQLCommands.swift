@@ -140,7 +140,7 @@ extension GraphQLResolved {
             // one topic in a list of topics, and its value is one part of the description.
             let object = GraphQLObject.topicDescription(description)
             guard case .value(let value) = try object.detail(field) else {
-                preconditionFailure("a description has all its fields")
+                preconditionFailure("the topic description lacks a field")
             }
             self = value
         case .history(_, let page): self = .object(.history(page))

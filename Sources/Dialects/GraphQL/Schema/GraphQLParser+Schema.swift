@@ -9,7 +9,7 @@ extension GraphQLParser {
             while parser.token.kind != .end { types.append(try parser.typeDefinition()) }
             return GraphQLSchema(types: types)
         } catch {
-            preconditionFailure("the schema's text: \(error.message) at \(error.locations)")
+            preconditionFailure("invalid schema: \(error.message) at \(error.locations)")
         }
     }
 

@@ -103,7 +103,7 @@ struct GraphQLParser {
                 location: location)
         }
         guard let kind = GraphQLDocument.OperationKind(rawValue: try name()) else {
-            preconditionFailure("the caller has checked the keyword")
+            preconditionFailure("the caller must check the keyword")
         }
         var given: String?
         if case .name(let name) = token.kind {

@@ -128,7 +128,7 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     }
 
     private func locate(_ index: Int) -> (block: Int, row: Int) {
-        precondition(index >= 0, "an index is not negative")
+        precondition(index >= 0, "the index must not be negative")
         let number = packed.lowerBound + index
         // Guess the block by assuming that all earlier blocks are full. If the guess is wrong, use binary search.
         var (low, high) = ((number - blocks[0].numbers.lowerBound) / Self.blockSize, blocks.count - 1)

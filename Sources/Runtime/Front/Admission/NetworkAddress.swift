@@ -55,7 +55,7 @@ package struct NetworkAddress: Hashable, Sendable, CustomStringConvertible {
                     inet_ntop(AF_INET6, $0.baseAddress, &text, socklen_t(text.count))
                 }
             }
-        precondition(written != nil, "the buffer is large enough for every address")
+        precondition(written != nil, "the address does not fit into the buffer")
         return String(decoding: text.prefix { $0 != 0 }.map(UInt8.init(bitPattern:)), as: UTF8.self)
     }
 

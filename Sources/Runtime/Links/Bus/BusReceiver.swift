@@ -89,7 +89,7 @@ final class BusReceiver {
                 identity: bus.identity, peer: hello.sender, channel: .bus, keys: bus.keys,
                 firstCounter: hello.firstCounter)
             guard let version = bus.identity.versions.common(with: hello.versions) else {
-                preconditionFailure("a session opens only where there is a version in common")
+                preconditionFailure("an open session must have a common wire version")
             }
             events.append(.opened(hello.sender.node, peerBoot: hello.sender.boot, version: version))
         }

@@ -69,7 +69,7 @@ struct GossipAddress: Hashable, Sendable {
                 getnameinfo(
                     $0.baseAddress, socklen_t(bytes.count), &text, socklen_t(text.count), nil, 0, NI_NUMERICHOST)
             }
-            precondition(status == 0, "the system can write every address that it read")
+            precondition(status == 0, "the address cannot be formatted")
             let host = text.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }
             return HostPort(host: String(decoding: host, as: UTF8.self), port: port)
         }

@@ -35,7 +35,7 @@ struct UDPSocket: Sendable {
     var localHostPort: HostPort {
         withAddressStorage { raw, length in
             let status = raw.withMemoryRebound(to: sockaddr.self) { getsockname(descriptor, $0.baseAddress, &length) }
-            precondition(status == 0, "a bound socket has an address")
+            precondition(status == 0, "the bound socket has no address")
         }.hostPort
     }
 

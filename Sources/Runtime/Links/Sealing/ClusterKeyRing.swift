@@ -62,7 +62,7 @@ package struct ClusterKeyRing: Sendable, CustomStringConvertible {
         do {
             return try ClusterKeyRing([bytes])
         } catch {
-            preconditionFailure("a ring of one key of the right length is valid")
+            preconditionFailure("a key ring with one valid key was refused")
         }
     }
 

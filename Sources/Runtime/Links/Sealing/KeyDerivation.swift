@@ -4,7 +4,7 @@ import Model
 /// HKDF with SHA-256 (RFC 5869). Derives `count` bytes, at most 8,160.
 package func hkdfSHA256(key: [UInt8], salt: [UInt8], info: [UInt8], count: Int) -> [UInt8] {
     guard let context = EVP_PKEY_CTX_new_id(EVP_PKEY_HKDF, nil) else {
-        preconditionFailure("the crypto library has HKDF")
+        preconditionFailure("the crypto library lacks HKDF")
     }
     defer { EVP_PKEY_CTX_free(context) }
     var length = count
@@ -16,7 +16,7 @@ package func hkdfSHA256(key: [UInt8], salt: [UInt8], info: [UInt8], count: Int) 
             && EVP_PKEY_CTX_set1_hkdf_key(context, key, Int32(key.count)) == 1
             && EVP_PKEY_CTX_add1_hkdf_info(context, info, Int32(info.count)) == 1
             && EVP_PKEY_derive(context, buffer.baseAddress, &length) == 1
-        precondition(succeeded, "HKDF fails only for lengths that it is never asked for")
+        precondition(succeeded, "HKDF failed")
         initialized = length
     }
     return derived

@@ -22,8 +22,8 @@ package final class SealingContext {
         _ plaintext: UnsafeRawBufferPointer, authenticating header: UnsafeRawBufferPointer,
         nonce: UnsafeRawBufferPointer, into destination: UnsafeMutableRawBufferPointer
     ) {
-        precondition(nonce.count == SealingSize.nonce, "a nonce of 12 bytes")
-        precondition(destination.count == plaintext.count + SealingSize.tag, "room for exactly ciphertext and tag")
+        precondition(nonce.count == SealingSize.nonce, "the nonce must have 12 bytes")
+        precondition(destination.count == plaintext.count + SealingSize.tag, "wrong size of the output buffer")
         let output = destination.bindMemory(to: UInt8.self).baseAddress!
         var written: Int32 = 0
         var succeeded =
@@ -39,7 +39,7 @@ package final class SealingContext {
             && EVP_EncryptFinal_ex(context, output + plaintext.count, &written) == 1
             && EVP_CIPHER_CTX_ctrl(
                 context, EVP_CTRL_AEAD_GET_TAG, Int32(SealingSize.tag), output + plaintext.count) == 1
-        precondition(succeeded, "sealing fails only for lengths that are never sealed")
+        precondition(succeeded, "encryption failed")
     }
 }
 
@@ -57,7 +57,7 @@ package final class OpeningContext {
         _ sealed: UnsafeRawBufferPointer, authenticating header: UnsafeRawBufferPointer, nonce: UnsafeRawBufferPointer
     ) -> [UInt8]? {
         guard sealed.count >= SealingSize.tag else { return nil }
-        precondition(nonce.count == SealingSize.nonce, "a nonce of 12 bytes")
+        precondition(nonce.count == SealingSize.nonce, "the nonce must have 12 bytes")
         let length = sealed.count - SealingSize.tag
         var verified = false
         let plaintext = [UInt8](unsafeUninitializedCapacity: length) { buffer, initialized in
@@ -89,10 +89,10 @@ package final class OpeningContext {
 
 /// Creates a context for AES-256-GCM. The caller must free it.
 private func makeCipherContext(key: [UInt8], encrypts: Bool) -> OpaquePointer {
-    precondition(key.count == ClusterKeyRing.keyLength, "AES-256 has keys of 32 bytes")
+    precondition(key.count == ClusterKeyRing.keyLength, "an AES-256 key must have 32 bytes")
     guard let context = EVP_CIPHER_CTX_new() else { preconditionFailure("out of memory") }
     let result = EVP_CipherInit_ex(context, EVP_aes_256_gcm(), nil, key, nil, encrypts ? 1 : 0)
-    precondition(result == 1, "the crypto library has AES-256-GCM")
+    precondition(result == 1, "the crypto library lacks AES-256-GCM")
     return context
 }
 

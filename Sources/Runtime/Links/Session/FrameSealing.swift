@@ -22,7 +22,7 @@ package final class FrameSealer {
     /// plaintext.
     package func seal(_ plaintext: UnsafeRawBufferPointer, into destination: UnsafeMutableRawBufferPointer) {
         precondition(
-            destination.count == plaintext.count + SealedHeader.dataOverhead, "room for exactly the sealed frame")
+            destination.count == plaintext.count + SealedHeader.dataOverhead, "wrong size of the output buffer")
         let counter = nextCounter
         nextCounter += 1
         destination.copyBytes(from: header)

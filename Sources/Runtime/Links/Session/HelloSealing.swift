@@ -16,7 +16,7 @@ package final class HelloSealer {
     /// Writes an encrypted hello with a random nonce of 96 bits to `destination`, which must have
     /// ``LinkHello/sealedLength`` bytes.
     package func seal(_ hello: LinkHello, into destination: UnsafeMutableRawBufferPointer) {
-        precondition(destination.count == LinkHello.sealedLength, "a hello has one length")
+        precondition(destination.count == LinkHello.sealedLength, "wrong size of the buffer for a hello")
         destination.copyBytes(from: header)
         let nonce = UnsafeMutableRawBufferPointer(
             rebasing: destination[SealedHeader.length...].prefix(SealingSize.nonce))

@@ -77,7 +77,7 @@ package struct LinkHello: Equatable, Sendable {
         writer.u16(advertised.port)
         writer.string(advertised.host)
         writer.u16(versions.highest == versions.lowest ? 0 : UInt16(versions.highest))
-        precondition(writer.bytes.count <= length, "a host name of at most 255 bytes")
+        precondition(writer.bytes.count <= length, "the host name must have at most 255 bytes")
         writer.raw(repeatElement(0, count: length - writer.bytes.count))
         return writer.bytes
     }

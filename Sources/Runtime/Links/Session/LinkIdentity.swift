@@ -22,8 +22,8 @@ package struct LinkIdentity: Sendable {
         node: NodeID, boot: Boot, cluster: String, messageLimit: Int, advertised: HostPort,
         versions: WireVersions = .spoken
     ) {
-        precondition(node.rawValue != 0, "a node has an identity")
-        precondition(!cluster.isEmpty, "a cluster has a name")
+        precondition(node.rawValue != 0, "the node id must not be 0")
+        precondition(!cluster.isEmpty, "the cluster name must not be empty")
         self.node = node
         self.boot = boot
         self.cluster = cluster

@@ -92,7 +92,7 @@ struct LoadClient: ~Copyable {
     /// The socket address of a connection.
     func socketAddress(of connection: LoadConnection) -> SocketAddress {
         guard let socketAddress = socketAddresses[connection.address.description] else {
-            preconditionFailure("every address was looked up")
+            preconditionFailure("the address was not resolved")
         }
         return socketAddress
     }

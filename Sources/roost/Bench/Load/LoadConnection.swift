@@ -127,7 +127,7 @@ struct SocketAddress {
     /// Calls `body` with a pointer to the address.
     func withPointer<Result>(_ body: (UnsafePointer<sockaddr>, socklen_t) -> Result) -> Result {
         withUnsafeBytes(of: storage) { bytes in
-            guard let base = bytes.baseAddress else { preconditionFailure("an address has bytes") }
+            guard let base = bytes.baseAddress else { preconditionFailure("the address is empty") }
             return body(base.assumingMemoryBound(to: sockaddr.self), size)
         }
     }

@@ -17,7 +17,7 @@ enum Stamp {
 
     /// The template for all messages of a stream.
     static func message(stream: Int, size: Int) -> [UInt8] {
-        precondition(size >= smallest && stream < streamLimit, "a message has room for its stamp")
+        precondition(size >= smallest && stream < streamLimit, "the stamp does not fit into the message")
         var bytes = [UInt8](repeating: UInt8(ascii: "x"), count: size)
         bytes[0] = UInt8(ascii: "\"")
         bytes[1] = tilde
@@ -30,7 +30,7 @@ enum Stamp {
 
     /// The position of the tilde in the payload of a publish.
     static func byteIndex(in bytes: [UInt8]) -> Int {
-        guard let byteIndex = bytes.lastIndex(of: tilde) else { preconditionFailure("a publish holds its message") }
+        guard let byteIndex = bytes.lastIndex(of: tilde) else { preconditionFailure("the payload has no stamp") }
         return byteIndex
     }
 
