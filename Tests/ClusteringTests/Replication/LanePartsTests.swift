@@ -59,10 +59,10 @@ struct SendWindowTests {
     @Test("returns undelivered peer messages to the senders that asked for that")
     func removeReturnable() {
         var window = SendWindow(at: .zero)
-        for (text, removeReturnable) in [("a", .unconfirmed), ("b", .unconfirmed), ("c", .never)]
+        for (text, returnPolicy) in [("a", .unconfirmed), ("b", .unconfirmed), ("c", .never)]
             as [(String, ReturnPolicy)]
         {
-            _ = window.append(body(text, removeReturnable), ownThrough: 0, presence: 0, at: .zero)
+            _ = window.append(body(text, returnPolicy), ownThrough: 0, presence: 0, at: .zero)
         }
         _ = window.acknowledge(received: 1, durable: 0, at: .zero)
         #expect(window.returnUndeliverable().map { String(decoding: $0.bytes, as: UTF8.self) } == ["b"])

@@ -160,18 +160,18 @@ struct PeerMessageTests {
         func lost() -> [String] { bench.left.lost.map { String(decoding: $0.bytes, as: UTF8.self) } }
         // The right node receives nothing more from the left one. It makes no difference whether the left node still
         // receives frames.
-        for (text, removeReturnable) in [("a", .never), ("b", .unsent), ("c", .unconfirmed)] as [(String, ReturnPolicy)]
+        for (text, returnPolicy) in [("a", .never), ("b", .unsent), ("c", .unconfirmed)] as [(String, ReturnPolicy)]
         {
-            route(text, removeReturnable, at: .milliseconds(10))
+            route(text, returnPolicy, at: .milliseconds(10))
         }
         bench.left.frames = []
         pass(&bench, from: .milliseconds(125), to: .milliseconds(1_750), losingRight: true, losingLeft: !isHeard)
         #expect(lost().isEmpty && bench.left.replication.livingPeers.unreachable.isEmpty)
         pass(&bench, from: .milliseconds(1_875), to: .seconds(3), losingRight: true, losingLeft: !isHeard)
         #expect(lost() == ["c"] && bench.left.replication.livingPeers.unreachable == [right])
-        for (text, removeReturnable) in [("d", .never), ("e", .unsent), ("f", .unconfirmed)] as [(String, ReturnPolicy)]
+        for (text, returnPolicy) in [("d", .never), ("e", .unsent), ("f", .unconfirmed)] as [(String, ReturnPolicy)]
         {
-            route(text, removeReturnable, at: .seconds(3))
+            route(text, returnPolicy, at: .seconds(3))
         }
         bench.left.frames = []
         #expect(lost() == ["c", "e", "f"])
