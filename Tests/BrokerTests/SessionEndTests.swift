@@ -96,7 +96,7 @@ struct SessionEndTests {
     /// Where the shard still has such a value, apart from the latest refused subscriptions: operators want to see those
     /// of clients that have left, and their number is limited.
     private func leftovers(in shard: Shard, _ isMeant: (Any) -> Bool) -> [String] {
-        traces(of: shard, where: isMeant).filter { !$0.hasPrefix(".tracing.refusals.") }
+        traces(of: shard, where: isMeant).filter { !$0.hasPrefix(".monitoring.watches.refusals.") }
     }
 
     @Test("was answered by replies of its commands' own kinds")

@@ -37,7 +37,7 @@ extension Shard {
         for topic in sessions[sessionIndex].feeds.keys.sorted() { continueCatchUp(sessionIndex, topic, &turn) }
         startReads(sessionIndex, &turn)
         queries.drained(connection, &turn)
-        if !tracing.traces.isEmpty { resumeTrace(of: connection, &turn) }
+        monitoring.traces.drained(connection, &turn)
     }
 
     /// Handles the result of a `.read` effect: a page of messages from the log.
@@ -127,7 +127,7 @@ extension Shard {
         {
             switch job {
             case .resolve(let task, let name, let generation, let start):
-                guard tasks[task] != nil else { continue }
+                guard subscriptions[task: task] != nil else { continue }
                 let mode = TopicRead.Mode.resolve(start, through: topics.deliveredThrough)
                 let purpose = ReadPurpose.resolve(task, sessions[sessionIndex].connection, name)
                 _ = read(name, generation, mode, for: purpose, sessionIndex, &turn)
@@ -208,7 +208,7 @@ extension Shard {
             return true
         }
         guard let recent = state.recent.after(reading.after) else { return false }
-        if tracing.isWatching { trace(recent, fromLogTo: sessionIndex, topic, &turn) }
+        if monitoring.isTracing { monitoring.watches.trace(recent, fromLogTo: sessionIndex, topic, view, &turn) }
         for item in recent { deliverFromLog(item, sessionIndex, topic, jump: liveJump(topic), &turn) }
         guard let cursor = reader(sessionIndex, topic)?.cursor else { return false }
         goLive(sessionIndex, topic, seen: cursor, after: topics.deliveredThrough, &turn)
@@ -224,8 +224,8 @@ extension Shard {
         case .success(let page):
             // The connection is congested, so drop the page. It is read again once the connection has drained.
             guard !sessions[sessionIndex].isCongested else { return }
-            if tracing.isWatching {
-                trace(page.messages, page.gaps, fromLogTo: sessionIndex, topic, &turn)
+            if monitoring.isTracing {
+                monitoring.watches.trace(page.messages, page.gaps, fromLogTo: sessionIndex, topic, view, &turn)
             }
             deliverPage(page, sessionIndex, topic, &turn)
             continueCatchUp(sessionIndex, topic, &turn)

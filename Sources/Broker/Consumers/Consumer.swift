@@ -78,6 +78,9 @@ final class Consumer {
         else { return wanted }
         return min(wanted, offered)
     }
+
+    /// The session that holds the consumer; nil for a group's dispatcher.
+    func session(in sessions: Sessions) -> SessionIndex? { client.flatMap { sessions.index(of: $0.connection) } }
 }
 
 /// A timer of a consumer.
@@ -89,74 +92,4 @@ enum ConsumerDeadline: Hashable, CaseIterable {
     case ackTimeout
     /// A group that was full may have room now.
     case rejoin
-}
-
-/// The consumers that are open on one event loop.
-struct Consumers {
-    private var all: [ConsumerID: Consumer] = [:]
-    private var ofConnections: [ConnectionID: Consumer] = [:]
-    private var ofFilters = FilterTree<ArrivalList<ConsumerID>>()
-    /// The number of consumers that use each filter. Unlike `ofFilters`, this dictionary can be iterated without
-    /// sorting.
-    private var countsOfFilters: [TopicFilter: UInt64] = [:]
-    /// The number of filters that the consumers read.
-    private(set) var filterCount = 0
-
-    /// Whether any consumer has a filter. If so, the caller must offer new messages to the consumers.
-    var hasFilters: Bool { filterCount > 0 }
-
-    subscript(id: ConsumerID) -> Consumer? { all[id] }
-
-    subscript(connection: ConnectionID) -> Consumer? { ofConnections[connection] }
-
-    mutating func insert(_ consumer: Consumer) {
-        all[consumer.id] = consumer
-        if let client = consumer.client { ofConnections[client.connection] = consumer }
-    }
-
-    mutating func remove(_ consumer: Consumer) {
-        all[consumer.id] = nil
-        if let client = consumer.client { ofConnections[client.connection] = nil }
-    }
-
-    mutating func add(_ filter: TopicFilter, of id: ConsumerID) {
-        ofFilters.edit(filter) { $0.append(id) }
-        filterCount += 1
-        countsOfFilters[filter, default: 0] += 1
-    }
-
-    mutating func remove(_ filter: TopicFilter, of id: ConsumerID) {
-        ofFilters.edit(filter) { $0.remove(id) }
-        filterCount -= 1
-        countsOfFilters[filter] = countsOfFilters[filter].flatMap { $0 > 1 ? $0 - 1 : nil }
-    }
-
-    /// The number of subscriptions that match each topic. To bound the work, wildcard subscriptions are no longer
-    /// counted once `limit` topic names have been checked.
-    func counts(among topics: Topics, limit: Int) -> [TopicName: UInt64] {
-        var (counts, left): ([TopicName: UInt64], Int) = ([:], limit)
-        for (filter, count) in countsOfFilters where left > 0 || filter.exact != nil {
-            let portion = topics.portion(matching: filter, after: nil, limit: left)
-            for name in portion.names { counts[name, default: 0] += count }
-            if filter.exact == nil { left -= 1 + portion.count }
-        }
-        return counts
-    }
-
-    /// The consumers that read a topic, without duplicates.
-    func reading(_ topic: TopicName) -> [Consumer] {
-        guard hasFilters else { return [] }
-        let matches = ofFilters.matches(topic)
-        if matches.count == 1 { return matches[0].value.compactMap { all[$0] } }
-        var seen: Set<ConsumerID> = []
-        return matches.flatMap(\.value).compactMap { seen.insert($0).inserted ? all[$0] : nil }
-    }
-}
-
-extension Topics {
-    /// The next topics that match a filter. An exact name needs no search.
-    func portion(matching filter: TopicFilter, after last: TopicName?, limit: Int) -> TopicNames.Portion {
-        guard let name = filter.exact else { return names.matching(filter, after: last, limit: limit) }
-        return TopicNames.Portion(names: index(of: name) == nil ? [] : [name])
-    }
 }

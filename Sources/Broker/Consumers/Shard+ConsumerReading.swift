@@ -47,7 +47,7 @@ extension Shard {
     /// topic.
     func mayRead(_ topic: TopicIndex, _ consumer: Consumer) -> Bool {
         if let sessionIndex = session(of: consumer) { return readRefusal(sessionIndex, topic) == nil }
-        return sharing[consumer.key]?.hasMember(where: mayShare(topic)) ?? false
+        return consumers.groups[consumer.key]?.hasMember(where: mayShare(topic)) ?? false
     }
 
     private func append(_ item: Sequenced, to consumer: Consumer, _ turn: inout Turn) {

@@ -43,7 +43,7 @@ extension Shard {
         var results: [(id: ConsumerSubscription.ID, result: Result<Bool, Refusal>)] = []
         for subscription in subscriptions {
             if let refusal = refusal(of: subscription, for: consumer, sessionIndex) {
-                noteRefusal(of: subscription.id.filter, refusal, sessionIndex, &turn)
+                monitoring.watches.noteRefusal(of: subscription.id.filter, refusal, sessions[sessionIndex], &turn)
                 results.append((subscription.id, .failure(refusal)))
             } else {
                 results.append((subscription.id, .success(start(subscription, of: consumer, &turn))))
@@ -85,7 +85,8 @@ extension Shard {
             if let name = id.filter.exact {
                 access.refusal(
                     of: id.group == nil ? .read : .consume, on: name,
-                    topics[name].map(readDefinition) ?? access.expectedDefinition(of: name, for: principal),
+                    topics[name].map({ topics.readDefinition(of: $0) })
+                        ?? access.expectedDefinition(of: name, for: principal),
                     for: principal)
             } else if id.group != nil {
                 access.wildcardGroupRefusal(id.filter, for: principal)
@@ -127,17 +128,17 @@ extension Shard {
     /// Asks the other nodes to forward a filter's messages, unless the filter names a topic on disk.
     func holdInterest(in filter: TopicFilter, for consumer: Consumer, _ turn: inout Turn) {
         guard filter.exact.flatMap({ topics[$0] })?.definition.durability != .disk,
-            consumer.subscriptions.addInterest(filter), let announcement = interests.hold(filter, &turn)
+            consumer.subscriptions.addInterest(filter), let announcement = subscriptions.holdInterest(in: filter, &turn)
         else { return }
-        interests.wait(consumer.id, for: announcement)
+        subscriptions.wait(consumer.id, for: announcement)
     }
 
     /// Returns whether the subscription existed.
     @discardableResult
     func removeSubscription(_ id: ConsumerSubscription.ID, of consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard let removed = consumer.subscriptions.remove(id) else { return false }
-        if removed.holdsInterest { interests.release(id.filter, &turn) }
-        if let membership = removed.membership { sharing.withdraw(membership, &turn) }
+        if removed.holdsInterest { subscriptions.releaseInterest(in: id.filter, &turn) }
+        if let membership = removed.membership { consumers.groups.withdraw(membership, &turn) }
         guard id.group == nil else { return true }
         consumers.remove(id.filter, of: consumer.id)
         consumer.steps.append(.scan(id.filter, .forget))
@@ -155,7 +156,7 @@ extension Shard {
             case .scan(let filter, let scan, let last):
                 budget -= self.scan(filter, scan, after: last, limit: budget, consumer, &turn)
             case .awaitInterest(let filter):
-                let isWaiting = consumer.subscriptions.holdsInterest(filter) && !interests.isConfirmed(filter)
+                let isWaiting = consumer.subscriptions.holdsInterest(filter) && !subscriptions.isForwarded(filter)
                 if isWaiting { return consumer.steps.prepend(step) }
             case .awaitAdmission(let id, let deadline):
                 guard consumer.subscriptions.isStarting(id) else { break }

@@ -166,7 +166,7 @@ extension Shard {
             // Send `released` now only if the delivery is in flight. For a queued delivery, it is sent when the
             // delivery reaches the front of the queue.
             if consumer.window[id.number]?.deadline != nil { notify(consumer, .consumer(.released(id.number)), &turn) }
-        case .admitMembers: sharing[consumer.key]?.start(&turn)
+        case .admitMembers: consumers.groups[consumer.key]?.start(&turn)
         }
     }
 
@@ -197,8 +197,7 @@ extension Shard {
         consumer.reader.stop(&topics)
         consumer.steps = []
         for deadline in ConsumerDeadline.allCases { turn.cancel(.consumer(consumer.id, deadline)) }
-        consumers.remove(consumer)
-        sharing[consumer.key]?.dispatcherClosed(retryAfter: settings.groupRetry, &turn)
+        consumers.remove(consumer, reopenDispatcherAfter: settings.groupRetry, &turn)
     }
 
     private func evict(_ consumer: Consumer, _ turn: inout Turn) {
@@ -232,7 +231,7 @@ extension Shard {
         switch deadline {
         case .steps: runSteps(of: consumer, &turn)
         case .retry:
-            sharing[consumer.key]?.endPauses()
+            consumers.groups[consumer.key]?.endPauses()
             serve(consumer, &turn)
         case .rejoin: rejoinGroups(consumer, &turn)
         case .ackTimeout: redeliverOverdue(consumer, &turn)

@@ -104,11 +104,11 @@ extension Shard {
     func recordGroup(
         _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        guard let task = tasks[id], let name = task.filter.exact, let options = task.group else { return }
-        tasks[id]!.isGroupRecorded = true
+        guard let task = subscriptions[task: id], let name = task.filter.exact, let options = task.group else { return }
+        subscriptions[task: id]!.isGroupRecorded = true
         let moment = ledger.heads(of: [name])
         deliver(moment.batch, &turn)
-        guard tasks[id] != nil else { return }
+        guard subscriptions[task: id] != nil else { return }
         guard let topic = topics.index(of: name) else { return abandon(id, .topicUnknown(name), &turn) }
         let generation = topics[topic].definition.generation
         let key = GroupKey(topic: name, name: options.name, acknowledges: true)
@@ -122,12 +122,11 @@ extension Shard {
             }
             deliver(ledger.drainMailbox(), &turn)
         }
-        guard tasks[id] != nil else { return }
+        guard subscriptions[task: id] != nil else { return }
         guard let known = groups.group(key, generation: generation) else {
             return abandon(id, .groupLimit(nil, own: 0, all: groups.knownCount), &turn)
         }
-        let announcement = interests.announce(for: id, &turn)
-        tasks[id]!.interest = announcement
+        let announcement = subscriptions.awaitRecord(for: id, &turn)
         awaitDurability(
             known.isOwn ? .replicated : .stored, known.sequence, .announcement(announcement), task.connection,
             task.reference, &turn)
@@ -176,7 +175,7 @@ extension Shard {
                 of: work.item.record.partition(of: message), connection, in: name)
             if !passed.offsets.isEmpty { turn.emit(.notify(connection, .cursor(name, passed))) }
         }
-        if tracing.isWatching { trace(work, sessionIndex, topic, &turn) }
+        if monitoring.isTracing { monitoring.watches.trace(work, sessionIndex, topic, view, &turn) }
         counters[.delivered] += 1
         let notice = DeliveryNotice(
             item: work.item, group: work.key.name, attempt: work.attempt, acknowledgementID: number)

@@ -1,7 +1,7 @@
 import Model
 
 /// Tracks which of an event loop's connections are present or typing in a topic, and which connections observe these
-/// events.
+/// events. Its ``Occupancy`` does the same for subscriptions that are only counted.
 ///
 /// A topic member is a connection that has subscribed with presence. The loop does not notify observers about its own
 /// members directly. It announces each change to all loops, including itself, and notifies the observers when it
@@ -27,7 +27,8 @@ package struct Presence {
     /// The rate limiter of each open connection that has typed.
     private var typingStarts: [ConnectionID: TokenBucket] = [:]
     /// How often clients have changed their presence.
-    var rates = PresenceRates()
+    private var rates = PresenceRates()
+    private var occupancy: Occupancy
 
     private struct Typist {
         let session: String
@@ -35,7 +36,10 @@ package struct Presence {
         var topics: [TopicName: MonotonicTime] = [:]
     }
 
-    package init(settings: ShardSettings) { self.settings = settings }
+    package init(settings: ShardSettings, location: ShardLocation = ShardLocation()) {
+        self.settings = settings
+        occupancy = Occupancy(location: location)
+    }
 
     package var announcedCount: Int { counts.total }
 
@@ -146,6 +150,11 @@ package struct Presence {
     /// Tells the observers that a topic member joined, left or changed, on any node. In a large topic, schedules a
     /// member count instead.
     package mutating func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
+        notifyObservers(of: event, &turn)
+        occupancy.memberChanged(event, &turn)
+    }
+
+    private mutating func notifyObservers(of event: PresenceEvent, _ turn: inout Turn) {
         let name = event.key.scope.topic
         guard let observers = observers[name] else { return }
         guard event.count <= settings.listedMembers else {
@@ -165,6 +174,70 @@ package struct Presence {
             turn.emit(.notify(connection, .presenceCount(name, count)))
         }
     }
+
+    // MARK: Subscriptions that other clients can see
+
+    /// Checks the limits for a subscription that other clients can see, just before it becomes live. Returns nil if the
+    /// subscription is allowed.
+    ///
+    /// - Parameter announced: how many of this loop's presence entries, of any kind, count against its limit.
+    func joinRefusal(
+        _ task: SubscribeTask, in name: TopicName, of session: Session, announced: Int, at now: MonotonicTime
+    ) -> Refusal? {
+        let old = session.subscriptions[task.filter]
+        let isUnchanged = old?.presence == task.presence && old?.occupancy == task.channel.occupancy
+        guard isUnchanged || rates.allows(session.participant, in: name, at: now) else { return .rateLimited }
+        // Other subscriptions may have taken the remaining room while this one was being set up.
+        return refusal(of: task.filter, task.presence, task.connection, announced: announced)
+    }
+
+    /// Counts a change of presence if the client ends or replaces a subscription that other clients can see.
+    mutating func chargeLeaving(
+        _ filter: TopicFilter, _ old: Session.Subscription, _ participant: Participant, at now: MonotonicTime
+    ) {
+        guard old.presence == .member || old.occupancy.contains(.counted), let name = filter.exact else { return }
+        rates.charge(participant, in: name, at: now)
+    }
+
+    /// Removes everything that an ended subscription has shown to other clients or observed of them.
+    mutating func unsubscribed(
+        _ filter: TopicFilter, _ old: Session.Subscription, _ participant: Participant, at address: AddressKey,
+        _ turn: inout Turn
+    ) {
+        unsubscribed(filter, old.presence, participant, &turn)
+        changeOccupancy(filter, of: participant.connection, at: address, from: old.occupancy, to: [], &turn)
+    }
+
+    // MARK: Counted subscriptions
+
+    /// The number of counted subscriptions on all nodes. Topics without any are left out.
+    package var subscriberCounts: [TopicName: Int] { occupancy.counts }
+
+    /// Returns the reason why a subscription with these options cannot be added; nil if it can.
+    func refusal(of options: OccupancyOptions, for filter: TopicFilter, from address: AddressKey) -> Refusal? {
+        guard let name = filter.exact else { return nil }
+        return occupancy.refusal(of: options, in: name, from: address)
+    }
+
+    /// Applies a change of a subscription's options. Wildcard subscriptions are never counted.
+    package mutating func changeOccupancy(
+        _ filter: TopicFilter, of connection: ConnectionID, at address: AddressKey, from old: OccupancyOptions,
+        to new: OccupancyOptions, _ turn: inout Turn
+    ) {
+        guard let name = filter.exact else { return }
+        occupancy.change(name, of: connection, at: address, from: old, to: new, &turn)
+    }
+
+    /// Replaces the topics that a connection watches, and reports their current counts.
+    package mutating func watch(_ names: [TopicName], for connection: ConnectionID, _ turn: inout Turn) {
+        occupancy.watch(names, for: connection, &turn)
+    }
+
+    package mutating func subscriberCountChanged(_ name: TopicName, to count: Int, _ turn: inout Turn) {
+        occupancy.countChanged(name, to: count, &turn)
+    }
+
+    mutating func subscriberCountIsDue(_ name: TopicName, _ turn: inout Turn) { occupancy.reportCount(of: name, &turn) }
 
     // MARK: Typing
 
@@ -214,8 +287,9 @@ package struct Presence {
         for connection in typistsOfTopics[name] ?? ConnectionList() { stopTyping(name, connection, &turn) }
     }
 
-    /// Clears all typing indicators of a closing connection. Its subscriptions are removed separately.
+    /// Ends the typing and the watchlist of a closing connection. Its subscriptions are removed separately.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
+        occupancy.stopWatching(connection)
         guard typingStarts.removeValue(forKey: connection) != nil else { return }
         for name in typists[connection]?.topics.keys.sorted() ?? [] { stopTyping(name, connection, &turn) }
     }

@@ -6,21 +6,8 @@ extension Shard {
     func joinRefusal(_ task: SubscribeTask, _ sessionIndex: SessionIndex, at now: MonotonicTime) -> Refusal? {
         guard task.presence == .member || task.channel.occupancy.contains(.counted), let name = task.filter.exact
         else { return nil }
-        let participant = sessions[sessionIndex].participant
-        let old = sessions[sessionIndex].subscriptions[task.filter]
-        let isUnchanged = old?.presence == task.presence && old?.occupancy == task.channel.occupancy
-        guard isUnchanged || presence.rates.allows(participant, in: name, at: now) else { return .rateLimited }
-        // Other subscriptions may have taken the remaining room while this one was being set up.
-        return presence.refusal(
-            of: task.filter, task.presence, task.connection, announced: announcedCount(for: participant.user))
-    }
-
-    /// Counts a change of presence if the client ends or replaces a subscription that other clients can see.
-    func chargeLeaving(
-        _ filter: TopicFilter, _ old: Session.Subscription, _ sessionIndex: SessionIndex, at now: MonotonicTime
-    ) {
-        guard old.presence == .member || old.occupancy.contains(.counted), let name = filter.exact else { return }
-        presence.rates.charge(sessions[sessionIndex].participant, in: name, at: now)
+        let announced = announcedCount(for: sessions[sessionIndex].principal.user)
+        return presence.joinRefusal(task, in: name, of: sessions[sessionIndex], announced: announced, at: now)
     }
 
     func setTyping(
@@ -45,10 +32,8 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         for event in events {
             switch event.key.scope.kind {
-            case .member:
-                presence.memberChanged(event, &turn)
-                occupancy.memberChanged(event, &turn)
-            case .subscribers: occupancy.countChanged(event.key.scope.topic, to: event.count, &turn)
+            case .member: presence.memberChanged(event, &turn)
+            case .subscribers: presence.subscriberCountChanged(event.key.scope.topic, to: event.count, &turn)
             case .typing: typingChanged(event, &turn)
             case .responder: requests.responderChanged(event, &sessions, &turn)
             case .sharingConsumer: sharingMemberChanged(event, &turn)

@@ -37,8 +37,10 @@ extension Shard {
     /// It counts the topic members, responders and group members that this loop has announced. A user with few entries
     /// may exceed the limit, so that user's allowance is subtracted from the count (see `reserve`).
     func announcedCount(for user: String) -> Int {
-        let total = presence.announcedCount + requests.announcedCount + memberships.counts.total + sharing.counts.total
-        let own = presence.counts[user] + requests.counts[user] + memberships.counts[user] + sharing.counts[user]
+        let total =
+            presence.announcedCount + requests.announcedCount + memberships.counts.total + consumers.groups.counts.total
+        let own =
+            presence.counts[user] + requests.counts[user] + memberships.counts[user] + consumers.groups.counts[user]
         return max(0, total - reserve(beyond: settings.presences, forUserWith: own))
     }
 
@@ -89,11 +91,11 @@ extension Shard {
         case .numbering(let message): receive(message, &turn)
         case .instruction(let instruction): receive(instruction, &turn)
         case .census(let id): answerCensus(id, &turn)
-        case .counted(let report): censuses.receive(report, &sessions, &turn)
+        case .counted(let report): monitoring.censusReported(report, &sessions, &turn)
         case .webhooksDone: break  // The front sends webhooks.
-        case .trace(let order): watch(order, &turn)
-        case .traced(let report): traced(report, &turn)
-        case .users(let list): tracing.users.note(list)
+        case .trace(let order): monitoring.watches.watch(order, view, &turn)
+        case .traced(let report): monitoring.traces.collect(report, view, &turn)
+        case .users(let list): monitoring.watches.noteUsers(list)
         }
     }
 

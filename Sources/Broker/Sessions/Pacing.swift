@@ -2,18 +2,24 @@ import Model
 
 /// Pauses reading from connections that send too many requests per second.
 package struct Pacing {
-    private let settings: ShardSettings
+    private let requestsPerSecond: Int?
+    private let requestBurst: Int?
+    private let excessLimit: Duration
     /// The rate limiter of each connection that has a limit.
     private var paces: [ConnectionID: RequestPace] = [:]
 
-    package init(settings: ShardSettings) { self.settings = settings }
+    package init(settings: ShardSettings) {
+        requestsPerSecond = settings.requestsPerSecond
+        requestBurst = settings.requestBurst
+        excessLimit = settings.excessLimit
+    }
 
     /// Starts to count a connection's requests.
     ///
     /// - Parameter rate: the fallback limit in requests per second, used if the settings have none; nil for no limit.
     package mutating func opened(_ connection: ConnectionID, rate: Int?, at now: MonotonicTime) {
-        guard let rate = settings.requestsPerSecond ?? rate else { return }
-        paces[connection] = RequestPace(perSecond: rate, burst: settings.requestBurst ?? rate, at: now)
+        guard let rate = requestsPerSecond ?? rate else { return }
+        paces[connection] = RequestPace(perSecond: rate, burst: requestBurst ?? rate, at: now)
     }
 
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
@@ -32,7 +38,7 @@ package struct Pacing {
         turn.schedule(.holdEnd(connection), at: until)
         turn.emit(.hold(connection))
         guard beginsExcess else { return true }
-        turn.schedule(.excessLimit(connection), at: turn.now.monotonic + settings.excessLimit)
+        turn.schedule(.excessLimit(connection), at: turn.now.monotonic + excessLimit)
         turn.emit(.notify(connection, .refused(.rateLimited)))
         return true
     }
@@ -53,7 +59,7 @@ package struct Pacing {
     /// - Returns: whether it was closed.
     package func limitExcess(_ connection: ConnectionID, _ turn: inout Turn) -> Bool {
         guard let pace = paces[connection], pace.isExceeded(at: turn.now.monotonic) else { return false }
-        let seconds = settings.excessLimit.components.seconds
+        let seconds = excessLimit.components.seconds
         turn.emit(
             .close(
                 connection, code: 1008,

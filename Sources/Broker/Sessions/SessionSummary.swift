@@ -24,21 +24,27 @@ package struct SessionSummary: Equatable, Sendable {
     package static let filterLimit = 10
 }
 
+extension SessionSummary {
+    /// - Parameter sessions: the main session of a connection, followed by its additional sessions (branches).
+    init(_ sessions: [Session], consumer: Consumer?, refusals: [RefusedSubscription]) {
+        var filters = consumer?.subscriptions.ids.prefix(Self.filterLimit).map(\.filter) ?? []
+        for session in sessions where filters.count < Self.filterLimit {
+            filters += session.subscriptions.keys(upTo: Self.filterLimit - filters.count)
+        }
+        self.init(
+            name: sessions[0].name, user: sessions[0].principal.user,
+            subscriptions: sessions.reduce(consumer?.subscriptions.count ?? 0) { $0 + $1.subscriptions.count },
+            filters: filters.sorted(), isBehind: sessions[0].isCongested, refusals: refusals)
+    }
+}
+
 extension Shard {
     /// The summary of a connection and its additional sessions (branches); nil if the connection is closed.
     package func summary(of connection: ConnectionID, branches: [ConnectionID]) -> SessionSummary? {
         guard let session = sessions.index(of: connection).map({ sessions[$0] }) else { return nil }
         let all = [session] + branches.compactMap { sessions.index(of: $0).map { sessions[$0] } }
-        var filters = consumerFilters(of: connection, upTo: SessionSummary.filterLimit)
-        for each in all where filters.count < SessionSummary.filterLimit {
-            filters += each.subscriptions.keys(upTo: SessionSummary.filterLimit - filters.count)
-        }
-        return SessionSummary(
-            name: session.name, user: session.principal.user,
-            subscriptions: all.reduce(consumerFilterCount(of: connection)) { $0 + $1.subscriptions.count },
-            filters: filters.sorted(),
-            isBehind: session.isCongested,
-            refusals: tracing.refusals.newest(SessionSummary.refusalLimit, of: connection))
+        let refusals = monitoring.watches.refusals.newest(SessionSummary.refusalLimit, of: connection)
+        return SessionSummary(all, consumer: consumers[connection], refusals: refusals)
     }
 
     /// A connection's user and its number of subscriptions, including those of its additional sessions (branches); nil
@@ -48,7 +54,8 @@ extension Shard {
     ) -> (user: String, subscriptions: Int)? {
         guard let session = sessions.index(of: connection).map({ sessions[$0] }) else { return nil }
         let more = branches.reduce(0) { $0 + (sessions.index(of: $1).map { sessions[$0].subscriptions.count } ?? 0) }
-        return (session.principal.user, session.subscriptions.count + consumerFilterCount(of: connection) + more)
+        let ofConsumer = consumers[connection]?.subscriptions.count ?? 0
+        return (session.principal.user, session.subscriptions.count + ofConsumer + more)
     }
 
     /// Why a principal may not see the node's metrics and connections; nil if it may.

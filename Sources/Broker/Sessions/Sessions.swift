@@ -7,7 +7,7 @@ package struct SessionIndex: Hashable, Comparable {
     package static func < (left: SessionIndex, right: SessionIndex) -> Bool { left.rawValue < right.rawValue }
 }
 
-/// The sessions of one event loop. They can be found by connection or by user.
+/// The sessions of one event loop. They can be found by connection or by user. Each has its own request rate limit.
 package struct Sessions {
     /// The sessions, indexed by connection index.
     private var storage: [Session?] = []
@@ -17,8 +17,9 @@ package struct Sessions {
     private(set) var usersVersion: UInt64 = 0
     /// Sessions that ended recently.
     private(set) var ended = EndedSessions()
+    private var pacing: Pacing
 
-    package init() {}
+    package init(settings: ShardSettings = ShardSettings()) { pacing = Pacing(settings: settings) }
 
     package var count: Int { storage.count { $0 != nil } }
 
@@ -49,6 +50,15 @@ package struct Sessions {
         _read { yield storage[Int(session.rawValue)] }
     }
 
+    /// Adds the main session of a connection, and starts to count its requests.
+    ///
+    /// - Parameter rate: the limit in requests per second if the settings have none; nil for no limit.
+    package mutating func insert(_ session: Session, rate: Int?, at now: MonotonicTime) -> SessionIndex {
+        pacing.opened(session.connection, rate: rate, at: now)
+        return insert(session)
+    }
+
+    /// Adds a session that has no rate limit of its own.
     @discardableResult
     package mutating func insert(_ session: Session) -> SessionIndex {
         let sessionIndex = Int(session.connection.index)
@@ -65,7 +75,9 @@ package struct Sessions {
         return index
     }
 
-    package mutating func remove(_ session: SessionIndex) {
+    package mutating func remove(_ session: SessionIndex, _ turn: inout Turn) {
+        let connection = self[session].connection
+        pacing.closed(connection, &turn)
         forgetUser(of: session)
         storage[Int(session.rawValue)] = nil
     }
@@ -80,6 +92,23 @@ package struct Sessions {
     /// on selectors.
     package func root(of session: SessionIndex) -> SessionIndex {
         self[session].root.flatMap { index(of: $0) } ?? session
+    }
+
+    // MARK: Request rates
+
+    /// Counts a request. Returns whether it has paused the connection.
+    package mutating func chargeRequest(of connection: ConnectionID, _ turn: inout Turn) -> Bool {
+        pacing.charge(connection, &turn)
+    }
+
+    /// Resumes reading from a paused connection, unless it is still over its limit.
+    package mutating func holdEnds(_ connection: ConnectionID, _ turn: inout Turn) {
+        pacing.holdEnds(connection, &turn)
+    }
+
+    /// Closes a connection that has been over its limit for too long. Returns whether it was closed.
+    package func limitExcess(_ connection: ConnectionID, _ turn: inout Turn) -> Bool {
+        pacing.limitExcess(connection, &turn)
     }
 
     // MARK: Users

@@ -15,10 +15,9 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         let known = principal ?? Principal(user: "", roles: [])
         var session = Session(connection: connection, name: name, principal: known, dialect: dialect)
-        pacing.opened(connection, rate: rate, at: turn.now.monotonic)
         session.isUnauthenticated = principal == nil
         session.address = address
-        let sessionIndex = sessions.insert(session)
+        let sessionIndex = sessions.insert(session, rate: rate, at: turn.now.monotonic)
         scheduleExpiry(sessionIndex, &turn)
         let limit = principal == nil ? settings.firstMessageLimit : nil
         if let limit { turn.schedule(.firstMessage(connection), at: turn.now.monotonic + limit) }
@@ -65,31 +64,23 @@ extension Shard {
         guard let sessionIndex = sessions.index(of: connection) else { return }
         let session = sessions[sessionIndex]
         if let end {
-            if tracing.isWatching { traceEnd(end, sessionIndex, &turn) }
+            if monitoring.isTracing { monitoring.watches.traceEnd(end, sessionIndex, view, &turn) }
             sessions.noteEnd(end, of: sessionIndex)
         }
-        if !tracing.traces.isEmpty { endTraces(of: connection, &turn) }
-        if tracing.receipts.count > 0 { dropReceipts(of: connection, &turn) }
-        pacing.closed(connection, &turn)
+        monitoring.closed(connection, &turn)
         turn.cancel(.token(connection))
         turn.cancel(.firstMessage(connection))
         turn.cancel(.listing(connection))
-        for id in session.tasks.values.joined().sorted() {
-            guard let task = removeTask(id, &turn) else { continue }
-            if task.holdsInterest { interests.release(task.filter, &turn) }
-        }
+        for id in session.tasks.values.joined().sorted() { subscriptions.cancelTask(id, &sessions, &turn) }
         topicWork.forget(connection)
-        tasks.activations[connection] = nil
         requests.closed(sessionIndex, &sessions, &turn)
         memberships.closed(session.participant, &turn)
         if let consumer = consumers[connection] { close(consumer, because: nil, &turn) }
         queries.closed(connection, &turn)
         for topic in session.feeds.keys.sorted() { unfollow(sessionIndex, topic, &turn) }
         presence.closed(connection, &turn)
-        occupancy.stopWatching(connection)
-        figures.remove(connection)
         for filter in session.subscriptions.keys.sorted() { removeSubscription(sessionIndex, filter, &turn) }
-        sessions.remove(sessionIndex)
+        sessions.remove(sessionIndex, &turn)
     }
 
     /// Handles the result of a `.verify` effect, which checks a client's token.
@@ -151,8 +142,7 @@ extension Shard {
     /// Rechecks a session's permissions for its metrics, traces and subscriptions, including all topics that match its
     /// wildcards.
     func checkAccess(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
-        checkFigures(sessionIndex, &turn)
-        checkTraces(sessionIndex, &turn)
+        monitoring.checkAccess(of: sessions[sessionIndex], access, &turn)
         checkConsumer(sessionIndex, &turn)
         enqueueAccessCheck(sessionIndex, &turn)
     }
@@ -160,19 +150,7 @@ extension Shard {
     /// Returns the reason why the session may not read a topic; nil if it may.
     func readRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
         guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic] else { return nil }
-        return access.refusal(of: .read, on: state.name, readDefinition(of: state), for: session.principal)
-    }
-
-    /// Returns the topic definition whose permissions decide who may read a topic.
-    ///
-    /// A dead-letter topic uses the current permissions of its source topic. If the source was deleted or recreated,
-    /// the dead-letter topic uses its own.
-    func readDefinition(of state: TopicState) -> TopicDefinition {
-        guard let name = state.name.deadLetterSource,
-            let source = topics[name]?.definition,
-            state.definition.keepsDeadLetters(of: source)
-        else { return state.definition }
-        return source
+        return access.refusal(of: .read, on: state.name, topics.readDefinition(of: state), for: session.principal)
     }
 
     /// Returns the reason why the session may not consume from a topic; nil if it may. Consuming means joining a queue
@@ -184,7 +162,7 @@ extension Shard {
         if state.name.text == ScheduleReport.topic, !access.isAdmin(session.principal) {
             return .permissionDenied(action: AccessAction.consume.rawValue, topic: state.name.text)
         }
-        return access.refusal(of: .consume, on: state.name, readDefinition(of: state), for: session.principal)
+        return access.refusal(of: .consume, on: state.name, topics.readDefinition(of: state), for: session.principal)
     }
 
     /// Returns the reason why the session may not answer a topic's requests; nil if it may. Requests to a system topic

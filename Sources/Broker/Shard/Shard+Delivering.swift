@@ -38,7 +38,7 @@ extension Shard {
         let head = topics[topic].delivered[partition]
         guard message.offset > head else { return }
         let item = topics[topic].isNumbered ? numbered(item, message, topic, &turn) : item
-        if tracing.isWatching { trace(item, message, topic, &turn) }
+        if monitoring.isTracing { trace(item, message, topic, &turn) }
         let lost = item.isLost ? message.offset : message.offset - 1
         if message.row?.readers != nil { restrict(topic, &turn) }
         if message.row != nil, message.topic == .retained, !item.isSilent {

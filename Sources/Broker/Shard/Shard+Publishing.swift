@@ -2,19 +2,30 @@ import Model
 
 /// Consecutive publishes that are sequenced together. Refused publishes keep their place in the batch, so that the
 /// replies are in order.
-struct PublishBatch {
-    var drafts: [Draft] = []
+package struct PublishBatch {
+    package var drafts: [Draft] = []
     var entries: [Entry] = []
     /// The tables in which a row must be read before it can be deleted. The reads start after the batch is sequenced.
     var removals: Set<TopicName> = []
 
-    struct Entry {
+    package struct Entry {
         let connection: ConnectionID
         let reference: RequestReference
         let topic: TopicName
         let acknowledgement: Acknowledgement
         /// Why the message was refused; nil if it is in `drafts`.
         var refusal: Refusal?
+
+        package init(
+            connection: ConnectionID, reference: RequestReference, topic: TopicName, acknowledgement: Acknowledgement,
+            refusal: Refusal? = nil
+        ) {
+            self.connection = connection
+            self.reference = reference
+            self.topic = topic
+            self.acknowledgement = acknowledgement
+            self.refusal = refusal
+        }
     }
 
     /// Reserves memory for up to `count` publishes, but for no more than 32. The batch may stay small, because any
@@ -39,7 +50,7 @@ extension Shard {
                 (key, payload, row) = (message.key, message.payload, draft)
             } catch { refusal = error }
         }
-        if refusal == nil, row != nil, removals[publish.topic]?.isFull == true { refusal = .rateLimited }
+        if refusal == nil, row != nil, rowDeletions.isFull(publish.topic) { refusal = .rateLimited }
         var level = publish.acknowledgement
         if publish.acceptsMemoryTopic, level.waits, topics[publish.topic]?.definition.durability == .memory {
             level = .accepted
@@ -59,10 +70,10 @@ extension Shard {
                 contentType: publish.contentType, headers: publish.headers, excludedSession: publish.excludedSession))
         entry.refusal = retain(draft)
         guard entry.refusal == nil else { return batch.entries.append(entry) }
-        let waitsForRow = row != nil && (draft.endsRow || removals[publish.topic] != nil)
+        let waitsForRow = row != nil && (draft.endsRow || rowDeletions.isBlocking(publish.topic))
         if waitsForRow || level.waits { sessions[sessionIndex].deferReply() }
         if waitsForRow {
-            removals[publish.topic, default: RowDeletionQueue()].append(draft, entry)
+            rowDeletions.append(draft, entry)
             batch.removals.insert(publish.topic)
         } else {
             batch.drafts.append(draft)
@@ -78,7 +89,7 @@ extension Shard {
         guard !batch.entries.isEmpty else { return readForRemovals(of: batch.removals, &turn) }
         let results = batch.drafts.isEmpty ? [] : ledger.publish(batch.drafts)
         precondition(results.count == batch.drafts.count, "a sequencer answers every draft")
-        if tracing.isWatching { trace(batch, results, &turn) }
+        if monitoring.isTracing { trace(batch, results, &turn) }
         var next = 0
         for entry in batch.entries {
             if let refusal = entry.refusal {
@@ -94,7 +105,7 @@ extension Shard {
 
     private func readForRemovals(of tables: Set<TopicName>, _ turn: inout Turn) {
         guard !tables.isEmpty else { return }
-        for name in tables.sorted() { readForRemovals(of: name, &turn) }
+        for name in tables.sorted() { rowDeletions.readRows(of: name, topics, &turn) }
     }
 
     private func acknowledge(

@@ -19,7 +19,7 @@ extension Shard {
         var publishes = PublishBatch()
         for (connection, request) in requests {
             guard let sessionIndex = sessions.index(of: connection) else { continue }
-            if pacing.charge(connection, &turn) { counters[.holds] += 1 }
+            if sessions.chargeRequest(of: connection, &turn) { counters[.holds] += 1 }
             if case .publish(let publish) = request.command {
                 if publishes.entries.isEmpty { publishes.reserve(forUpTo: requests.count) }
                 stage(publish, request.reference, sessionIndex, &publishes, &turn)
@@ -79,7 +79,7 @@ extension Shard {
             turn.emit(.verify(connection, reference, token: token))
         case .assume(let principal): authenticate(sessionIndex, as: principal, reference, &turn)
         case .watchOccupancy(let names):
-            occupancy.watch(names, for: connection, &turn)
+            presence.watch(names, for: connection, &turn)
             turn.answer(.pong, connection, reference)
         case .request(let ask): self.request(ask, reference, sessionIndex, &turn)
         case .reply(let reply): requests.reply(reply, reference, sessions[sessionIndex].participant, &turn)

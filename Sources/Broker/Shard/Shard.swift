@@ -20,33 +20,24 @@ package final class Shard {
     /// records to deliver.
     let ledger: any Ledger
     private(set) var access: AccessPolicy
-    var sessions = Sessions()
+    var sessions: Sessions
     var topics: Topics
-    var subscriptions = Subscriptions()
-    var interests: Interests
-    var tasks = SubscribeTasks()
+    var subscriptions: Subscriptions
     /// Jobs that affect many topics.
     var topicWork: TopicWork
-    /// For each table, the publishes that must wait while the last value of a row is read for its deletion.
-    var removals: [TopicName: RowDeletionQueue] = [:]
+    var rowDeletions: RowDeletions
     var queries: RunningQueries
     private var acknowledgements: PendingAcknowledgements
-    var figures = FigureFollowers()
-    var pacing: Pacing
     var numbering = Numbering()
-    var censuses = Censuses()
     var presence: Presence
-    var occupancy: Occupancy
     var requests: RequestRouter
     var groups: QueueGroups
     var memberships: GroupMemberships
     var consumers = Consumers()
-    var sharing = ConsumerGroups()
     /// The node's consumer directory; nil except on the first event loop.
     var directory: ConsumerDirectory?
     private(set) var peers = Peers()
-    /// The traces that operators have started.
-    var tracing = Tracing()
+    var monitoring: Monitoring
     /// The shard's pending deadlines and reads. While the shard processes an input, they are moved into the ``Turn``,
     /// and this property is empty.
     private var agenda: Agenda
@@ -135,9 +126,9 @@ package final class Shard {
         self.access = access
         self.ledger = ledger
         self.location = location
+        sessions = Sessions(settings: settings)
         self.topics = Topics(deliveredThrough: deliveredThrough)
-        presence = Presence(settings: settings)
-        occupancy = Occupancy(location: location)
+        presence = Presence(settings: settings, location: location)
         requests = RequestRouter(settings: settings, location: location)
         groups = QueueGroups(settings: settings, location: location)
         memberships = GroupMemberships(settings: settings, location: location)
@@ -147,9 +138,10 @@ package final class Shard {
         agenda = Agenda(after: Self.firstNumber(at: location))
         acknowledgements = PendingAcknowledgements(
             storedThrough: deliveredThrough, limit: settings.acknowledgementLimit)
-        interests = Interests(limit: settings.interestLimit)
+        subscriptions = Subscriptions(interestLimit: settings.interestLimit)
+        rowDeletions = RowDeletions(readBytes: settings.historyBytes)
+        monitoring = Monitoring(location: location)
         queries = RunningQueries(settings: settings)
-        pacing = Pacing(settings: settings)
         for definition in topics { self.topics.insert(definition, heads: heads[definition.name] ?? Cursor()) }
     }
 
@@ -164,7 +156,7 @@ package final class Shard {
 
     /// How many connections of this loop receive a topic's messages.
     package func subscriberCount(of name: TopicName) -> Int {
-        (topics[name]?.followerCount ?? 0) + consumers.reading(name).count
+        consumers.subscriberCount(of: name, among: topics)
     }
 
     /// How many connections of this loop follow each topic; topics that nobody follows are left out.
@@ -277,16 +269,16 @@ package final class Shard {
             case .orderReports: sendOrderReports(&turn)
             case .orderRenewal: numbering.reports.renew(&turn)
             case .bookmarkLookup(let number): continueRead(after: numbering.lookups.finish(number, &turn), &turn)
-            case .census(let number): censuses.finish(number, &sessions, &turn)
-            case .holdEnd(let connection): pacing.holdEnds(connection, &turn)
+            case .census(let number): monitoring.censusIsDue(number, &sessions, &turn)
+            case .holdEnd(let connection): sessions.holdEnds(connection, &turn)
             case .excessLimit(let connection):
-                if pacing.limitExcess(connection, &turn) { counters[.excesses] += 1 }
+                if sessions.limitExcess(connection, &turn) { counters[.excesses] += 1 }
             case .firstMessage(let connection): firstMessageIsDue(connection, &turn)
             case .typing(let connection, let name): presence.typingIsDue(connection, name, &turn)
             case .listing(let connection): listingIsDue(connection, &turn)
             case .presenceCount(let name): presence.countIsDue(name, &turn)
-            case .subscriberCount(let name): occupancy.reportCount(of: name, &turn)
-            case .figures: figures.ask(&turn)
+            case .subscriberCount(let name): presence.subscriberCountIsDue(name, &turn)
+            case .figures: monitoring.figuresAreDue(&turn)
             case .expiry(let time): expire(at: time, &turn)
             case .cutOff(let node): endCutOffRequests(at: node, &turn)
             case .topicWork: workOnTopics(&turn)
@@ -294,9 +286,9 @@ package final class Shard {
             case .consumer(let id, let deadline): consumerIsDue(id, deadline, &turn)
             case .consumerGroup(let key): placeDispatcher(of: key, &turn)
             case .directory(let deadline): directoryIsDue(deadline, &turn)
-            case .traces: tracesAreDue(&turn)
-            case .traceOrders: traceOrdersAreDue(&turn)
-            case .receipts: receiptsAreDue(&turn)
+            case .traces: monitoring.traces.renew(&turn)
+            case .traceOrders: monitoring.watches.endExpiredOrders(&turn)
+            case .receipts: monitoring.watches.receiptsAreDue(&turn)
             }
         }
     }
@@ -335,7 +327,7 @@ package final class Shard {
     private func fail(_ entry: PendingAcknowledgements.Entry, _ refusal: Refusal, _ turn: inout Turn) {
         switch entry.content {
         case .announcement(let announcement):
-            for task in interests.failed(announcement) { abandon(task, refusal, &turn) }
+            for task in subscriptions.interestFailed(announcement) { abandon(task, refusal, &turn) }
         case .consumerRecord(let holder):
             let reason = "the consumer was not replicated to a majority in time: the outcome is unknown, try again"
             turn.send(.saved(holder.id, .unavailable(reason)), to: holder)

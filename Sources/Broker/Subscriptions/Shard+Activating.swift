@@ -3,7 +3,8 @@ import Model
 extension Shard {
     /// Makes a subscription to one topic live. The client receives first the reply, then the gaps, then the messages.
     func activate(_ id: SubscribeTask.ID, _ turn: inout Turn) {
-        guard let task = tasks[id], let sessionIndex = sessions.index(of: task.connection), let name = task.filter.exact
+        guard let task = subscriptions[task: id], let sessionIndex = sessions.index(of: task.connection),
+            let name = task.filter.exact
         else {
             return
         }
@@ -14,7 +15,7 @@ extension Shard {
         if let refusal = activationRefusal(task, sessionIndex, topic, at: turn.now.monotonic) {
             return abandon(id, refusal, &turn)
         }
-        removeTask(id, &turn)
+        subscriptions.removeTask(id, &sessions, &turn)
         sessions[sessionIndex].completeDeferredReply()
         activate(task, in: topic, sessionIndex, &turn)
     }
@@ -99,9 +100,8 @@ extension Shard {
                 "this connection's filters already have \(SessionWildcards.shapeLimit) different arrangements of "
                     + "wildcards, which is the maximum: unsubscribe from something, or use a broader filter")
         }
-        if let name = task.filter.exact,
-            let refusal = occupancy.refusal(of: task.channel.occupancy, in: name, from: sessions[sessionIndex].address)
-        {
+        let address = sessions[sessionIndex].address
+        if let refusal = presence.refusal(of: task.channel.occupancy, for: task.filter, from: address) {
             return refusal
         }
         let limit = settings.subscriptionsPerConnection
@@ -113,36 +113,17 @@ extension Shard {
     func register(
         _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> Command.PresenceOptions {
-        let selector = sessions[sessions.root(of: sessionIndex)].selectors.retain(task.selector)
-        var subscription = Session.Subscription(
-            selector: selector, holdsInterest: task.holdsInterest, presence: task.presence,
-            responds: task.responds, isMember: task.group != nil, waitsForTopic: task.waitsForTopic,
-            occupancy: task.channel.occupancy)
-        if let name = task.filter.exact {
-            let old = sessions[sessionIndex].subscriptions[task.filter]?.occupancy ?? []
-            occupancy.change(
-                name, of: task.connection, at: sessions[sessionIndex].address, from: old, to: subscription.occupancy,
-                &turn)
+        let old = sessions[sessionIndex].subscriptions[task.filter]?.occupancy ?? []
+        presence.changeOccupancy(
+            task.filter, of: task.connection, at: sessions[sessionIndex].address, from: old, to: task.channel.occupancy,
+            &turn)
+        guard let replaced = subscriptions.insert(task, of: sessionIndex, &sessions, topics, &turn) else {
+            return .none
         }
-        if task.filter.exact == nil, let cursors = task.since?.cursors {
-            subscription.pendingCursors = cursors.filter {
-                task.filter.matches($0.key) && topics.index(of: $0.key) == nil
-            }
+        if replaced.presence != task.presence {
+            presence.chargeLeaving(task.filter, replaced, sessions[sessionIndex].participant, at: turn.now.monotonic)
         }
-        subscription.excessEntryCount = task.since?.excessEntryCount(in: task.filter) ?? 0
-        sessions[sessionIndex].pendingCursorEntries += subscription.cursorEntryCount
-        if let replaced = sessions[sessionIndex].subscriptions.updateValue(subscription, forKey: task.filter) {
-            sessions[sessionIndex].pendingCursorEntries -= replaced.cursorEntryCount
-            sessions[sessions.root(of: sessionIndex)].selectors.release(replaced.selector)
-            if replaced.holdsInterest { interests.release(task.filter, &turn) }
-            if replaced.presence != task.presence {
-                chargeLeaving(task.filter, replaced, sessionIndex, at: turn.now.monotonic)
-            }
-            return replaced.presence
-        }
-        subscriptions.insert(task.filter, of: task.connection)
-        if task.filter.exact == nil { sessions[sessionIndex].wildcards.insert(task.filter) }
-        return .none
+        return replaced.presence
     }
 
     /// A session's cursor in a topic. It points just before the next message that the session will receive.
@@ -225,7 +206,7 @@ extension Shard {
         let filters = wildcards(sessionIndex, matching: name)
         guard !filters.isEmpty, readRefusal(sessionIndex, topic) == nil else { return }
         let heads = topics[topic].heads
-        let isHeld = gather(topic, name, sessionIndex)
+        let isHeld = topicWork.gather(topic, named: name, for: sessions[sessionIndex].connection)
         var startCursor: Cursor?
         for filter in filters {
             guard

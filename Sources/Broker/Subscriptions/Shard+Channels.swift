@@ -4,7 +4,7 @@ import Model
 
 extension Shard {
     /// The number of counted subscriptions of each occupied topic, on all nodes.
-    package var occupiedTopics: [TopicName: Int] { occupancy.counts }
+    package var occupiedTopics: [TopicName: Int] { presence.subscriberCounts }
 
     /// Returns the reason why a member cannot have this identity; nil if it can.
     func identityRefusal(_ identity: MemberIdentity?) -> Refusal? {
@@ -36,7 +36,7 @@ extension Shard {
         let denial = refusal(of: .read, on: name, to: sessions[sessionIndex].principal)
         if let refusal = denial ?? limitRefusal(task, sessionIndex) { return abandon(id, refusal, &turn) }
         if let refusal = joinRefusal(task, sessionIndex, at: turn.now.monotonic) { return abandon(id, refusal, &turn) }
-        removeTask(id, &turn)
+        subscriptions.removeTask(id, &sessions, &turn)
         sessions[sessionIndex].completeDeferredReply()
         let before = register(task, sessionIndex, &turn)
         wait(for: name, sessionIndex, &turn)

@@ -29,7 +29,7 @@ extension Shard {
     func unfollow(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let feed = sessions[sessionIndex].feeds.removeValue(forKey: topic) else { return }
         topics.removeFollower(sessionIndex, of: topic)
-        if !tasks.activations.isEmpty { tasks.activations[sessions[sessionIndex].connection]?.forget(topic) }
+        topicWork.forget(topic, of: sessions[sessionIndex].connection)
         if feed.isNoticeScheduled { turn.cancel(.cursorNotice(sessions[sessionIndex].connection, topic)) }
         exit(feed.stage, sessionIndex, topic, &turn)
     }

@@ -17,6 +17,6 @@ extension Shard {
     func holdInterest(of sessionIndex: SessionIndex, in filter: TopicFilter, _ turn: inout Turn) {
         guard sessions[sessionIndex].subscriptions[filter]?.holdsInterest == false else { return }
         sessions[sessionIndex].subscriptions[filter]!.holdsInterest = true
-        _ = interests.hold(filter, &turn)
+        _ = subscriptions.holdInterest(in: filter, &turn)
     }
 }

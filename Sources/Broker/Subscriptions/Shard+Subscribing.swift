@@ -53,7 +53,7 @@ extension Shard {
             if let refusal = cursorsRefusal(adding: entries, sessionIndex) { throw refusal }
             if filter.exact == nil || command.filters.count > 1 { try since?.checkForSeveralTopics() }
         } catch {
-            noteRefusal(of: filter, error, sessionIndex, &turn)
+            monitoring.watches.noteRefusal(of: filter, error, sessions[sessionIndex], &turn)
             dropUnusedGrant(for: filter, sessionIndex)
             return turn.refuse(error, connection, reference)
         }
@@ -64,15 +64,11 @@ extension Shard {
             snapshot: command.snapshot, presence: command.presence, responds: command.responds, group: command.group,
             holdsInterest: needsInterest, channel: channel, isAnnounced: !command.responds && command.group == nil)
         let id = turn.nextNumber()
-        if needsInterest { task.interest = interests.hold(filter, &turn) }
+        if needsInterest { task.interest = subscriptions.holdInterest(in: filter, &turn) }
         if activateAtOnce(task, sessionIndex, &turn) { return }
         sessions[sessionIndex].deferReply()
-        sessions[sessionIndex].pendingCursorEntries += task.entryCount
-        sessions[sessionIndex].tasks[filter, default: []].insert(id)
-        task.selector = sessions[sessions.root(of: sessionIndex)].selectors.retain(selector)
-        tasks[id] = task
-        if let interest = task.interest { return interests.wait(id, for: interest) }
-        continueSubscribing(id, &turn)
+        subscriptions.insertTask(task, as: id, of: sessionIndex, &sessions)
+        if task.interest == nil { continueSubscribing(id, &turn) }
     }
 
     /// Handles the result of an `.interest` effect: the other nodes have confirmed that they forward the requested
@@ -86,11 +82,9 @@ extension Shard {
     }
 
     func interestConfirmed(_ id: InterestID, _ turn: inout Turn) {
-        for task in interests.confirmed(id, &turn) {
+        for task in subscriptions.interestConfirmed(id, &turn) {
             if let consumer = consumers[task] { runSteps(of: consumer, &turn) }
-            guard tasks[task]?.interest == id else { continue }
-            tasks[task]?.interest = nil
-            continueSubscribing(task, &turn)
+            if subscriptions.endWait(of: task, for: id) { continueSubscribing(task, &turn) }
         }
     }
 
@@ -104,7 +98,7 @@ extension Shard {
                 abandon(id, .invalidMessage("an unsubscribe cancelled the subscription before it was live"), &turn)
             }
             if let old = sessions[sessionIndex].subscriptions[filter] {
-                chargeLeaving(filter, old, sessionIndex, at: turn.now.monotonic)
+                presence.chargeLeaving(filter, old, sessions[sessionIndex].participant, at: turn.now.monotonic)
             }
             removeSubscription(sessionIndex, filter, &turn)
         }
@@ -125,46 +119,18 @@ extension Shard {
 
     /// Removes a subscription. The caller must then refresh the topics that it matched.
     func removeSubscription(_ sessionIndex: SessionIndex, _ filter: TopicFilter, _ turn: inout Turn) {
-        guard let removed = sessions[sessionIndex].subscriptions.removeValue(forKey: filter) else { return }
-        subscriptions.remove(filter, of: sessions[sessionIndex].connection)
-        sessions[sessionIndex].pendingCursorEntries -= removed.cursorEntryCount
-        sessions[sessions.root(of: sessionIndex)].selectors.release(removed.selector)
+        guard let removed = subscriptions.remove(filter, of: sessionIndex, &sessions) else { return }
         let participant = sessions[sessionIndex].participant
-        presence.unsubscribed(filter, removed.presence, participant, &turn)
-        if let name = filter.exact {
-            occupancy.change(
-                name, of: participant.connection, at: sessions[sessionIndex].address, from: removed.occupancy, to: [],
-                &turn)
-        }
+        presence.unsubscribed(filter, removed, participant, at: sessions[sessionIndex].address, &turn)
         dropUnusedGrant(for: filter, sessionIndex)
         if removed.responds, let name = filter.exact { requests.unregisterResponder(name, participant, &turn) }
         if removed.isMember, let name = filter.exact { memberships.leave(name, participant, &turn) }
-        if filter.exact == nil { sessions[sessionIndex].wildcards.remove(filter) }
-        if removed.holdsInterest { interests.release(filter, &turn) }
-    }
-
-    /// Removes the task of a subscription that has become live or has failed.
-    @discardableResult
-    func removeTask(_ id: SubscribeTask.ID, _ turn: inout Turn) -> SubscribeTask? {
-        guard let task = tasks.remove(id) else { return nil }
-        if let announcement = task.interest { interests.stopWaiting(for: announcement, &turn) }
-        if let sessionIndex = sessions.index(of: task.connection) {
-            sessions[sessionIndex].tasks[task.filter]?.remove(id)
-            if sessions[sessionIndex].tasks[task.filter]?.isEmpty == true {
-                sessions[sessionIndex].tasks[task.filter] = nil
-            }
-            // An empty dictionary keeps its storage, and most sessions never subscribe again.
-            if sessions[sessionIndex].tasks.isEmpty { sessions[sessionIndex].tasks = [:] }
-            sessions[sessionIndex].pendingCursorEntries -= task.entryCount
-            sessions[sessions.root(of: sessionIndex)].selectors.release(task.selector)
-        }
-        return task
+        if removed.holdsInterest { subscriptions.releaseInterest(in: filter, &turn) }
     }
 
     /// Ends the task of a subscription, and refuses the subscription.
     func abandon(_ id: SubscribeTask.ID, _ refusal: Refusal, _ turn: inout Turn) {
-        guard let task = removeTask(id, &turn) else { return }
-        if task.holdsInterest { interests.release(task.filter, &turn) }
+        guard let task = subscriptions.cancelTask(id, &sessions, &turn) else { return }
         if task.responds, let name = task.filter.exact, let sessionIndex = sessions.index(of: task.connection),
             sessions[sessionIndex].subscriptions[task.filter]?.responds != true
         {
@@ -177,7 +143,7 @@ extension Shard {
         }
         sessions.completeDeferredReply(of: task.connection)
         if let sessionIndex = sessions.index(of: task.connection) {
-            noteRefusal(of: task.filter, refusal, sessionIndex, &turn)
+            monitoring.watches.noteRefusal(of: task.filter, refusal, sessions[sessionIndex], &turn)
             dropUnusedGrant(for: task.filter, sessionIndex)
         }
         turn.refuse(refusal, task.connection, task.reference)
@@ -229,7 +195,7 @@ extension Shard {
     private func continueSubscribing(
         _ id: SubscribeTask.ID, _ turn: inout Turn
     ) {
-        guard let task = tasks[id], let sessionIndex = sessions.index(of: task.connection) else { return }
+        guard let task = subscriptions[task: id], let sessionIndex = sessions.index(of: task.connection) else { return }
         if task.group?.acknowledges == true, !task.isGroupRecorded {
             return recordGroup(id, sessionIndex, &turn)
         }
@@ -244,7 +210,7 @@ extension Shard {
     func findStarts(
         _ id: SubscribeTask.ID, in names: [TopicName], _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> [TopicIndex]? {
-        guard let task = tasks[id] else { return nil }
+        guard let task = subscriptions[task: id] else { return nil }
         let found = advanceToHeads(names, sessionIndex, &turn)
         for topic in found {
             let definition = topics[topic].definition
@@ -253,7 +219,7 @@ extension Shard {
                 return nil
             }
             guard let start = task.start(of: definition) else { continue }
-            tasks[id]!.unresolved[definition.name] = definition.generation
+            subscriptions[task: id]!.unresolved[definition.name] = definition.generation
             sessions[sessionIndex].reads.enqueue(
                 .resolve(id, definition.name, generation: definition.generation, start))
         }
@@ -288,7 +254,7 @@ extension Shard {
     private func announce(
         _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        guard let task = tasks[id], let name = task.filter.exact else {
+        guard let task = subscriptions[task: id], let name = task.filter.exact else {
             preconditionFailure("only a topic has responders and groups")
         }
         let participant = sessions[sessionIndex].participant
@@ -296,8 +262,7 @@ extension Shard {
         if let group = task.group {
             memberships.join(GroupKey(name, group), ackTimeout: group.timeout, participant, &turn)
         }
-        tasks[id]!.isAnnounced = true
-        tasks[id]!.interest = interests.confirmAnnouncements(for: id, &turn)
+        subscriptions.awaitAnnouncements(of: id, &turn)
     }
 
     /// Refuses a cursor that points past the end of this node's current partition. Otherwise, the client would silently
@@ -329,18 +294,18 @@ extension Shard {
         _ id: SubscribeTask.ID, _ name: TopicName, _ result: Result<TopicPage, Refusal>, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
-        guard let generation = tasks[id]?.unresolved.removeValue(forKey: name) else { return }
+        guard let generation = subscriptions[task: id]?.unresolved.removeValue(forKey: name) else { return }
         switch result {
         case .success(let page):
             if !page.forgotten.isEmpty { return abandon(id, .cursorTooOld(name, page.forgotten), &turn) }
-            tasks[id]!.resolved[name] = (generation, page)
+            subscriptions[task: id]!.resolved[name] = (generation, page)
         case .failure(let refusal):
             // A wildcard subscription ignores a topic that was deleted in the meantime. All other errors are reported
             // to the client.
-            let isGone = topics.index(of: name) == nil && tasks[id]!.filter.exact == nil
+            let isGone = topics.index(of: name) == nil && subscriptions[task: id]!.filter.exact == nil
             if !isGone { return abandon(id, refusal, &turn) }
         }
-        guard tasks[id]!.unresolved.isEmpty, !tasks[id]!.isFindingStarts else { return }
+        guard subscriptions[task: id]!.unresolved.isEmpty, !subscriptions[task: id]!.isFindingStarts else { return }
         runOrEnqueue(.activate(id), sessionIndex, &turn)
     }
 

@@ -46,7 +46,7 @@ extension Shard {
     /// iteration of the event loop.
     private func isForNamedTopics(_ job: TopicWork.Job) -> Bool {
         switch job {
-        case .start(let id, _), .activate(let id): tasks[id]?.filter.exact != nil
+        case .start(let id, _), .activate(let id): subscriptions[task: id]?.filter.exact != nil
         case .unsubscribe(let filters, _): filters.allSatisfy { $0.exact != nil }
         case .leave(let leaving): leaving.filters.allSatisfy { $0.exact != nil }
         case .continueActivation, .checkAccess: false
@@ -77,7 +77,7 @@ extension Shard {
         switch job {
         case .start(let id, let last): return start(id, after: last, sessionIndex, &turn)
         case .activate(let id):
-            if tasks[id]?.filter.exact == nil { return beginActivation(id, sessionIndex, &turn) }
+            if subscriptions[task: id]?.filter.exact == nil { return beginActivation(id, sessionIndex, &turn) }
             activate(id, &turn)
             return nil
         case .continueActivation: return continueActivation(sessionIndex, &turn)
@@ -93,37 +93,37 @@ extension Shard {
     private func start(
         _ id: SubscribeTask.ID, after last: TopicName?, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
-        guard let task = tasks[id] else { return nil }
+        guard let task = subscriptions[task: id] else { return nil }
         if let name = task.filter.exact {
             guard findStarts(id, in: [name], sessionIndex, &turn) != nil else { return nil }
-            return tasks[id]?.unresolved.isEmpty == true ? .activate(id) : nil
+            return subscriptions[task: id]?.unresolved.isEmpty == true ? .activate(id) : nil
         }
         // A wildcard that starts with new messages needs nothing from the log.
         guard task.since != nil || task.snapshot == true else { return .activate(id) }
         let portion = topics.names.matching(task.filter, after: last, limit: topicWork.left)
         topicWork.spend(portion.count)
-        tasks[id]!.isFindingStarts = portion.last != nil
+        subscriptions[task: id]!.isFindingStarts = portion.last != nil
         guard findStarts(id, in: portion.names, sessionIndex, &turn) != nil else {
             return nil
         }
         if let last = portion.last { return .start(id, after: last) }
-        return tasks[id]?.unresolved.isEmpty == true ? .activate(id) : nil
+        return subscriptions[task: id]?.unresolved.isEmpty == true ? .activate(id) : nil
     }
 
     private func beginActivation(
         _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
-        guard let task = tasks[id] else { return nil }
+        guard let task = subscriptions[task: id] else { return nil }
         if let refusal = limitRefusal(task, sessionIndex) {
             abandon(id, refusal, &turn)
             return nil
         }
-        removeTask(id, &turn)
+        subscriptions.removeTask(id, &sessions, &turn)
         // The subscription is registered now, so that it also includes topics that are created before the reply.
         let before = register(task, sessionIndex, &turn)
         // Scanning the cursors counts towards the work limit. About 16 entries cost as much as one topic.
         topicWork.spend(min(task.entryCount / 16, topicWork.left))
-        tasks.activations[task.connection] = WildcardActivation(task, presenceBefore: before)
+        topicWork[activationOf: task.connection] = WildcardActivation(task, presenceBefore: before)
         return .continueActivation
     }
 
@@ -133,21 +133,21 @@ extension Shard {
         let connection = sessions[sessionIndex].connection
         // Copy only the task. A second reference to the whole activation would force a copy of its topic list when that
         // list changes.
-        guard let task = tasks.activations[connection]?.task else { return nil }
-        if tasks.activations[connection]!.isGathering {
+        guard let task = topicWork[activationOf: connection]?.task else { return nil }
+        if topicWork[activationOf: connection]!.isGathering {
             let portion = topics.names.matching(
-                task.filter, after: tasks.activations[connection]!.last, limit: topicWork.left)
+                task.filter, after: topicWork[activationOf: connection]!.last, limit: topicWork.left)
             topicWork.spend(portion.count)
             for topic in advanceToHeads(portion.names, sessionIndex, &turn) {
                 gather(topic, task, sessionIndex, &turn)
             }
-            tasks.activations[connection]!.last = portion.last
+            topicWork[activationOf: connection]!.last = portion.last
             if portion.last == nil { reply(sessionIndex, &turn) }
             return .continueActivation
         }
         while !topicWork.isExhausted {
-            guard let topic = tasks.activations[connection]?.release() else {
-                tasks.activations[connection] = nil
+            guard let topic = topicWork[activationOf: connection]?.release() else {
+                topicWork[activationOf: connection] = nil
                 return nil
             }
             topicWork.spend(1)
@@ -160,24 +160,12 @@ extension Shard {
     private func gather(
         _ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
-        guard tasks.activations[task.connection]!.gather(topic) else { return }
+        guard topicWork[activationOf: task.connection]!.gather(topic) else { return }
         if let page = page(of: task, topic) {
             beginReading(from: page, task, sessionIndex, topic, isHeld: true, &turn)
         } else if sessions[sessionIndex].feeds[topic] == nil {
             holdReader(sessionIndex, topic, &turn)
         }
-    }
-
-    /// Called before a session starts to follow a topic. If a matching wildcard subscription is being activated, adds
-    /// the topic to it.
-    ///
-    /// - Returns: whether the topic's messages must be held back until the reply is sent.
-    func gather(_ topic: TopicIndex, _ name: TopicName, _ sessionIndex: SessionIndex) -> Bool {
-        let connection = sessions[sessionIndex].connection
-        guard !tasks.activations.isEmpty, tasks.activations[connection]?.isGathering == true,
-            tasks.activations[connection]!.task.filter.matches(name)
-        else { return false }
-        return tasks.activations[connection]!.gather(topic)
     }
 
     /// Makes a session follow a topic from its current end. The messages are held back until the reply to the
@@ -191,8 +179,10 @@ extension Shard {
     /// Sends the reply to a wildcard subscription, with the current cursor of each matching topic.
     private func reply(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
-        let found = tasks.activations[connection]!.takeGathered()
-        let (task, before) = (tasks.activations[connection]!.task, tasks.activations[connection]!.presenceBefore)
+        let found = topicWork[activationOf: connection]!.takeGathered()
+        let (task, before) = (
+            topicWork[activationOf: connection]!.task, topicWork[activationOf: connection]!.presenceBefore
+        )
         var missed: UInt64 = 0
         if !task.resolved.isEmpty {
             for topic in found { missed = missed.addingWithSaturation(page(of: task, topic)?.missed ?? 0) }

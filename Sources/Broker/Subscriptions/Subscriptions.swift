@@ -1,19 +1,71 @@
 import Model
 
-/// Counts the subscriptions of one event loop, and finds the connections that have subscribed to a wildcard.
+/// The subscriptions of one event loop, from the request until they end.
+///
+/// A subscription is a ``SubscribeTask`` until it is live. Then it is stored in its session. In both stages, it counts
+/// towards the session's limits on selectors and cursor entries, and it may need other nodes to forward the messages of
+/// memory topics (``Interests``).
 package struct Subscriptions {
+    /// The number of live subscriptions.
     package private(set) var count = 0
     /// The connections that have subscribed to each wildcard, in the order of subscribing.
     private var wildcards = FilterTree<ConnectionList>()
     /// For each topic that does not exist yet, the subscribed connections that are waiting for it.
     private var waiting: [TopicName: ConnectionList] = [:]
+    private var tasks: [SubscribeTask.ID: SubscribeTask] = [:]
+    private var interests: Interests
 
-    package mutating func insert(_ filter: TopicFilter, of connection: ConnectionID) {
+    /// - Parameter interestLimit: how long a subscription waits for the other nodes to confirm.
+    package init(interestLimit: Duration) { interests = Interests(limit: interestLimit) }
+
+    // MARK: Live subscriptions
+
+    /// Makes a subscription live. Returns the subscription to the same filter that it replaces.
+    mutating func insert(
+        _ task: SubscribeTask, of sessionIndex: SessionIndex, _ sessions: inout Sessions, _ topics: Topics,
+        _ turn: inout Turn
+    ) -> Session.Subscription? {
+        let selector = sessions[sessions.root(of: sessionIndex)].selectors.retain(task.selector)
+        var subscription = Session.Subscription(
+            selector: selector, holdsInterest: task.holdsInterest, presence: task.presence,
+            responds: task.responds, isMember: task.group != nil, waitsForTopic: task.waitsForTopic,
+            occupancy: task.channel.occupancy)
+        if task.filter.exact == nil, let cursors = task.since?.cursors {
+            subscription.pendingCursors = cursors.filter {
+                task.filter.matches($0.key) && topics.index(of: $0.key) == nil
+            }
+        }
+        subscription.excessEntryCount = task.since?.excessEntryCount(in: task.filter) ?? 0
+        sessions[sessionIndex].pendingCursorEntries += subscription.cursorEntryCount
+        if let replaced = sessions[sessionIndex].subscriptions.updateValue(subscription, forKey: task.filter) {
+            sessions[sessionIndex].pendingCursorEntries -= replaced.cursorEntryCount
+            sessions[sessions.root(of: sessionIndex)].selectors.release(replaced.selector)
+            if replaced.holdsInterest { interests.release(task.filter, &turn) }
+            return replaced
+        }
+        insert(task.filter, of: task.connection)
+        if task.filter.exact == nil { sessions[sessionIndex].wildcards.insert(task.filter) }
+        return nil
+    }
+
+    /// Removes and returns a live subscription. If it holds an interest, the caller must release it.
+    mutating func remove(
+        _ filter: TopicFilter, of sessionIndex: SessionIndex, _ sessions: inout Sessions
+    ) -> Session.Subscription? {
+        guard let removed = sessions[sessionIndex].subscriptions.removeValue(forKey: filter) else { return nil }
+        remove(filter, of: sessions[sessionIndex].connection)
+        sessions[sessionIndex].pendingCursorEntries -= removed.cursorEntryCount
+        sessions[sessions.root(of: sessionIndex)].selectors.release(removed.selector)
+        if filter.exact == nil { sessions[sessionIndex].wildcards.remove(filter) }
+        return removed
+    }
+
+    private mutating func insert(_ filter: TopicFilter, of connection: ConnectionID) {
         count += 1
         if filter.exact == nil { wildcards.edit(filter) { $0.append(connection) } }
     }
 
-    package mutating func remove(_ filter: TopicFilter, of connection: ConnectionID) {
+    private mutating func remove(_ filter: TopicFilter, of connection: ConnectionID) {
         count -= 1
         if filter.exact == nil { wildcards.edit(filter) { $0.remove(connection) } }
         if !waiting.isEmpty, let name = filter.exact { waiting[name].remove(connection) }
@@ -31,4 +83,96 @@ package struct Subscriptions {
     func wildcards(matching topic: TopicName) -> [(filter: TopicFilter, value: ConnectionList)] {
         wildcards.matches(topic)
     }
+
+    // MARK: Subscriptions that are not live yet
+
+    subscript(task id: SubscribeTask.ID) -> SubscribeTask? {
+        _read { yield tasks[id] }
+        _modify { yield &tasks[id] }
+    }
+
+    /// Stores the task of a subscription that cannot become live at once.
+    mutating func insertTask(
+        _ task: SubscribeTask, as id: SubscribeTask.ID, of sessionIndex: SessionIndex, _ sessions: inout Sessions
+    ) {
+        var task = task
+        sessions[sessionIndex].pendingCursorEntries += task.entryCount
+        sessions[sessionIndex].tasks[task.filter, default: []].insert(id)
+        task.selector = sessions[sessions.root(of: sessionIndex)].selectors.retain(task.selector)
+        tasks[id] = task
+        if let interest = task.interest { interests.wait(id, for: interest) }
+    }
+
+    /// Removes the task of a subscription that becomes live. The subscription keeps its interest.
+    @discardableResult
+    mutating func removeTask(_ id: SubscribeTask.ID, _ sessions: inout Sessions, _ turn: inout Turn) -> SubscribeTask? {
+        guard let task = tasks.removeValue(forKey: id) else { return nil }
+        if let announcement = task.interest { interests.stopWaiting(for: announcement, &turn) }
+        if let sessionIndex = sessions.index(of: task.connection) {
+            sessions[sessionIndex].tasks[task.filter]?.remove(id)
+            if sessions[sessionIndex].tasks[task.filter]?.isEmpty == true {
+                sessions[sessionIndex].tasks[task.filter] = nil
+            }
+            // An empty dictionary keeps its storage, and most sessions never subscribe again.
+            if sessions[sessionIndex].tasks.isEmpty { sessions[sessionIndex].tasks = [:] }
+            sessions[sessionIndex].pendingCursorEntries -= task.entryCount
+            sessions[sessions.root(of: sessionIndex)].selectors.release(task.selector)
+        }
+        return task
+    }
+
+    /// Removes the task of a subscription that will not become live, and releases its interest.
+    @discardableResult
+    mutating func cancelTask(_ id: SubscribeTask.ID, _ sessions: inout Sessions, _ turn: inout Turn) -> SubscribeTask? {
+        guard let task = removeTask(id, &sessions, &turn) else { return nil }
+        if task.holdsInterest { interests.release(task.filter, &turn) }
+        return task
+    }
+
+    /// Makes a task wait until all nodes have confirmed what this loop has announced so far.
+    mutating func awaitAnnouncements(of id: SubscribeTask.ID, _ turn: inout Turn) {
+        tasks[id]!.isAnnounced = true
+        tasks[id]!.interest = interests.confirmAnnouncements(for: id, &turn)
+    }
+
+    /// Makes a task wait for a record. The caller confirms the returned id when the record is durable.
+    mutating func awaitRecord(for id: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
+        let announcement = interests.announce(for: id, &turn)
+        tasks[id]!.interest = announcement
+        return announcement
+    }
+
+    /// Ends a task's wait for a confirmation. Returns false if the task has ended or waits for something else.
+    mutating func endWait(of id: SubscribeTask.ID, for interest: InterestID) -> Bool {
+        guard tasks[id]?.interest == interest else { return false }
+        tasks[id]!.interest = nil
+        return true
+    }
+
+    // MARK: Messages of memory topics
+
+    /// Asks the other nodes to forward the messages that match a filter, until the interest is released.
+    ///
+    /// - Returns: the confirmation to wait for; nil if the other nodes have confirmed already.
+    package mutating func holdInterest(in filter: TopicFilter, _ turn: inout Turn) -> InterestID? {
+        interests.hold(filter, &turn)
+    }
+
+    package mutating func releaseInterest(in filter: TopicFilter, _ turn: inout Turn) {
+        interests.release(filter, &turn)
+    }
+
+    /// Whether the other nodes have confirmed that they forward the messages that match a filter.
+    package func isForwarded(_ filter: TopicFilter) -> Bool { interests.isConfirmed(filter) }
+
+    /// Makes a consumer wait for a confirmation.
+    mutating func wait(_ consumer: ConsumerID, for id: InterestID) { interests.wait(consumer, for: id) }
+
+    /// Returns the tasks and consumers that were waiting for this confirmation.
+    package mutating func interestConfirmed(_ id: InterestID, _ turn: inout Turn) -> [SubscribeTask.ID] {
+        interests.confirmed(id, &turn)
+    }
+
+    /// Returns the tasks that were waiting for a confirmation that will not come.
+    mutating func interestFailed(_ id: InterestID) -> [SubscribeTask.ID] { interests.failed(id) }
 }

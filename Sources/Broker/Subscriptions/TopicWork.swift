@@ -56,6 +56,8 @@ struct TopicWork {
     /// The queued jobs of each session. A running job is removed from the queue, but its session keeps its entry.
     private var jobs: [ConnectionID: Deque<Job>] = [:]
     private var turns = Deque<ConnectionID>()
+    /// The progress of each ``Job/continueActivation`` job.
+    private var activations: [ConnectionID: WildcardActivation] = [:]
 
     init(topicsPerTurn: Int) {
         precondition(topicsPerTurn > 0, "a turn must be able to look at a topic")
@@ -124,5 +126,32 @@ struct TopicWork {
     }
 
     /// Removes the jobs of a closed session.
-    mutating func forget(_ connection: ConnectionID) { jobs[connection] = nil }
+    mutating func forget(_ connection: ConnectionID) {
+        jobs[connection] = nil
+        activations[connection] = nil
+    }
+
+    // MARK: Wildcard activations
+
+    /// The wildcard subscription of a session that is becoming live. A session has at most one at a time.
+    subscript(activationOf connection: ConnectionID) -> WildcardActivation? {
+        _read { yield activations[connection] }
+        _modify { yield &activations[connection] }
+    }
+
+    /// Called before a session starts to follow a topic. If a matching wildcard subscription is being activated, adds
+    /// the topic to it.
+    ///
+    /// - Returns: whether the topic's messages must be held back until the reply is sent.
+    mutating func gather(_ topic: TopicIndex, named name: TopicName, for connection: ConnectionID) -> Bool {
+        guard !activations.isEmpty, activations[connection]?.isGathering == true,
+            activations[connection]!.task.filter.matches(name)
+        else { return false }
+        return activations[connection]!.gather(topic)
+    }
+
+    /// Called when a session stops following a topic.
+    mutating func forget(_ topic: TopicIndex, of connection: ConnectionID) {
+        if !activations.isEmpty { activations[connection]?.forget(topic) }
+    }
 }

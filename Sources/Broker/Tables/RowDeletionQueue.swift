@@ -51,7 +51,7 @@ struct RowDeletionQueue {
     }
 
     /// Records that a read has started for the row of the publish at this queue index.
-    mutating func isRead(at index: Int, by id: ReadID) { items[index].state = .reading(id) }
+    mutating func markReading(at index: Int, by id: ReadID) { items[index].state = .reading(id) }
 
     /// Stores the result of a read; nil if the row does not exist.
     mutating func found(_ row: FormerRow?, by id: ReadID) {

@@ -44,7 +44,9 @@ extension Shard {
         return audience.topics.allSatisfy { name in
             // The topic must be older than the report. Otherwise, the report is about a deleted topic with the same
             // name, which may have been private.
-            guard let definition = topics[name].map(readDefinition), definition.created < time else { return false }
+            guard let definition = topics[name].map({ topics.readDefinition(of: $0) }), definition.created < time else {
+                return false
+            }
             return access.refusal(of: .read, on: name, definition, for: principal) == nil
         }
     }
@@ -119,5 +121,13 @@ extension Shard {
 
     private func isReadable(_ item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex) -> Bool {
         if case .shown = visibility(of: item, message, sessionIndex) { true } else { false }
+    }
+
+    /// Sequences the publishes that were waiting for the last value of a row.
+    func removalRead(_ id: ReadID, _ result: Result<TopicPage, Refusal>, of name: TopicName, _ turn: inout Turn) {
+        // The table may have been deleted in the meantime.
+        deliver(ledger.drainMailbox(), &turn)
+        var batch = rowDeletions.rowRead(id, result, of: name, &sessions)
+        sequence(&batch, &turn)
     }
 }

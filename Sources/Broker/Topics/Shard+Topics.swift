@@ -253,7 +253,7 @@ extension Shard {
         guard let topic = find(name, &turn), let state = topics[ifKnown: topic] else {
             return .failure(access.refusalOfMissing(name, action, for: principal))
         }
-        let definition = action == .read ? readDefinition(of: state) : state.definition
+        let definition = action == .read ? topics.readDefinition(of: state) : state.definition
         return access.refusal(of: action, on: name, definition, for: principal).map { .failure($0) } ?? .success(topic)
     }
 

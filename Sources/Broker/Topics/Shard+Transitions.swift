@@ -65,7 +65,7 @@ extension Shard {
         topics[topic].silent = Cursor()
         groups.topicEnded(name, &topics, &turn)
         removeConsumers(ofDeleted: name)
-        endRemovals(of: name, &turn)
+        rowDeletions.tableEnded(name, &sessions, &turn)
         presence.topicEnded(name, &turn)
         for sessionIndex in topics[topic].followerSessions {
             let waitsForTopic = sessions[sessionIndex].subscriptions[TopicFilter(name)]?.waitsForTopic

@@ -128,4 +128,16 @@ package struct Topics {
     package mutating func addReader(of topic: TopicIndex) { self[topic].addReader(after: deliveredThrough) }
 
     package mutating func removeReader(of topic: TopicIndex) { self[topic].removeReader() }
+
+    /// Returns the topic definition whose permissions decide who may read a topic.
+    ///
+    /// A dead-letter topic uses the current permissions of its source topic. If the source was deleted or recreated,
+    /// the dead-letter topic uses its own.
+    func readDefinition(of state: TopicState) -> TopicDefinition {
+        guard let name = state.name.deadLetterSource,
+            let source = self[name]?.definition,
+            state.definition.keepsDeadLetters(of: source)
+        else { return state.definition }
+        return source
+    }
 }

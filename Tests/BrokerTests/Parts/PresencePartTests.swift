@@ -94,4 +94,15 @@ struct PresencePartTests {
             #expect(turn.words.count == 2 * starts)
         }
     }
+
+    @Test("tells a connection when a watched topic is occupied, until the connection closes")
+    func watchlist() {
+        var (presence, turn) = (Presence(settings: ShardSettings()), Turn())
+        presence.watch([room], for: .number(1), &turn)
+        presence.subscriberCountChanged(room, to: 2, &turn)
+        #expect(presence.subscriberCounts == [room: 2])
+        presence.closed(.number(1), &turn)
+        presence.subscriberCountChanged(room, to: 0, &turn)
+        #expect(turn.words == ["1 count room 0", "1 count room 2"])
+    }
 }

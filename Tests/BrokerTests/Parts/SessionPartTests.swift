@@ -14,7 +14,8 @@ struct SessionsTests {
         var sessions = Sessions()
         let first = sessions.insert(session(3))
         #expect(sessions.index(of: .number(3)) == first && sessions.count == 1)
-        sessions.remove(first)
+        var turn = Turn()
+        sessions.remove(first, &turn)
         #expect(sessions.index(of: .number(3)) == nil && sessions.count == 0)
         sessions.insert(session(3, generation: 2))
         #expect(sessions.index(of: .number(3)) == nil && sessions.index(of: .number(9)) == nil)
@@ -28,9 +29,20 @@ struct SessionsTests {
         #expect(sessions.sessions(of: "alice", upTo: 10) == indexes)
         #expect(sessions.sessions(of: "alice", upTo: 2).count == 2)
         sessions.setPrincipal(Principal(user: "bob", roles: []), of: indexes[0])
-        sessions.remove(indexes[1])
+        var turn = Turn()
+        sessions.remove(indexes[1], &turn)
         #expect(sessions.sessions(of: "alice", upTo: 10) == Array(indexes[2...]))
         #expect(sessions.count(of: "bob") == 1 && sessions.count(of: "carol") == 0)
+    }
+
+    @Test("have a rate limit that ends with the session, together with its timers")
+    func rateLimit() {
+        var (sessions, turn) = (Sessions(), Turn())
+        let index = sessions.insert(session(1), rate: 1, at: .zero)
+        let pauses = (0..<2).map { _ in sessions.chargeRequest(of: .number(1), &turn) }
+        #expect(pauses == [false, true] && turn.nextDeadline != .distantFuture)
+        sessions.remove(index, &turn)
+        #expect(!sessions.limitExcess(.number(1), &turn) && turn.nextDeadline == .distantFuture)
     }
 }
 

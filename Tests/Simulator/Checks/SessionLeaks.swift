@@ -4,7 +4,8 @@ extension World {
     /// The data about closed sessions that running nodes still keep in memory.
     package var sessionLeaks: [String] {
         nodes.compactMap { $0.process?.front }.flatMap(\.loops).flatMap(\.sessionLeaks)
-            .filter { !$0.hasPrefix(".tracing.refusals.") }  // operators want to see these; their number is limited
+            // Operators want to see these; their number is limited.
+            .filter { !$0.hasPrefix(".monitoring.watches.refusals.") }
             .map { "something of a session that has ended is left at \($0)" }
     }
 }

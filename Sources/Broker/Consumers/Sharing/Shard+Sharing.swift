@@ -24,7 +24,7 @@ extension Shard {
 
     /// Why the group or this loop has no room for another member; nil if both have.
     private func capacityRefusal(of member: SharingMember) -> Refusal? {
-        guard sharing.hasRoom(in: member.group, for: member.principal.user) else {
+        guard consumers.groups.hasRoom(in: member.group, for: member.principal.user) else {
             return .presenceLimit(ConsumerLimits.membersPerGroup)
         }
         return announcedCount(for: member.principal.user) < settings.presences
@@ -49,21 +49,21 @@ extension Shard {
         consumer.subscriptions.setMembership(key, of: id)
         // The limits were checked when the consumer subscribed. Check them again, because a consumer that resumes or
         // gets a new token can exceed them.
-        if !sharing.isAnnounced(key), let refusal = capacityRefusal(of: member) {
+        if !consumers.groups.isAnnounced(key), let refusal = capacityRefusal(of: member) {
             if known == nil { notify(consumer, .refused(refusal), &turn) }
             return turn.schedule(.consumer(consumer.id, .rejoin), at: turn.now.monotonic + ConsumerLimits.rejoinDelay)
         }
         let state = member.encoded
         guard state.count <= ConsumerLimits.announcementBytes else {
             notify(consumer, .refused(.presenceLimit(settings.presences)), &turn)
-            return sharing.withdraw(key, &turn)
+            return consumers.groups.withdraw(key, &turn)
         }
-        sharing.announce(key, in: member.group, user: member.principal.user, state: state, &turn)
+        consumers.groups.announce(key, in: member.group, user: member.principal.user, state: state, &turn)
     }
 
     /// Tries again to join the groups that were full when the consumer resumed.
     func rejoinGroups(_ consumer: Consumer, _ turn: inout Turn) {
-        for (id, key) in consumer.subscriptions.memberships where !sharing.isAnnounced(key) {
+        for (id, key) in consumer.subscriptions.memberships where !consumers.groups.isAnnounced(key) {
             announceMembership(id, of: consumer, &turn)
         }
     }
@@ -92,39 +92,30 @@ extension Shard {
 
     /// Handles a member that joined, left or changed, on any node.
     func sharingMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
-        guard let key = sharing.apply(event, &turn) else { return }
-        directory?.setHasMembers(sharing[key]?.count ?? 0 > 0, group: key, &turn)
+        guard let key = consumers.groups.apply(event, &turn) else { return }
+        directory?.setHasMembers(consumers.groups[key]?.count ?? 0 > 0, group: key, &turn)
         placeDispatcher(of: key, &turn)
-        guard let dispatcher = sharing[key]?.dispatcher.flatMap({ consumers[$0] }) else { return }
-        // If the member has left, requeue its messages. If it has joined or changed, requeue the messages that were set
-        // aside because no member could take them. This member may be able to take them.
-        let holder = event.what == .left ? event.key.connection : nil
-        for delivery in dispatcher.window.inFlight(where: { $0.member == holder }) {
-            dispatcher.window.requeue(delivery.id.number)
-        }
-        if event.what != .left { dispatcher.reader.unparkAll() }
-        serve(dispatcher, &turn)
+        if let dispatcher = consumers.requeueDeliveries(of: key, after: event) { serve(dispatcher, &turn) }
     }
 
     /// Opens a group's dispatcher if the group's oldest member is on this loop. Otherwise, closes the dispatcher.
     func placeDispatcher(of key: ConsumerKey, _ turn: inout Turn) {
-        let (oldest, running) = (sharing[key]?.oldestMember, sharing[key]?.dispatcher.flatMap { consumers[$0] })
+        let (oldest, running) = (consumers.groups[key]?.oldestMember, consumers.dispatcher(of: key))
         guard let oldest, oldest.address.origin == location.origin, oldest.address.loop == location.loop else {
             if let running { close(running, &turn) }
-            if oldest == nil { sharing[key] = nil }
+            if oldest == nil { consumers.groups[key] = nil }
             return
         }
         guard running == nil else { return }
         // A group does not expire. The directory ends it when no consumer is subscribed to it.
         let options = ConsumerOptions(name: "", resumes: true, expiry: .seconds(Int32.max), window: .max)
         let dispatcher = Consumer(key, at: newConsumerAddress(&turn), options: options, client: nil)
-        sharing[key]?.dispatcherOpened(dispatcher.id)
         claim(dispatcher, for: oldest.principal, will: nil, &turn)
     }
 
     /// Lets all dispatchers try again, after roles or the reachable nodes have changed.
     func wakeDispatchers(_ turn: inout Turn) {
-        for dispatcher in sharing.dispatchers.compactMap({ consumers[$0] }) {
+        for dispatcher in consumers.dispatchers {
             dispatcher.reader.unparkAll()
             retry(dispatcher, after: .zero, &turn)
         }
@@ -133,7 +124,7 @@ extension Shard {
     /// Returns a closure that tells whether a group member may receive the topic's messages.
     func mayShare(_ topic: TopicIndex) -> (Principal) -> Bool {
         guard topics[topic].isShareable else { return { _ in false } }
-        let (name, definition) = (topics[topic].name, readDefinition(of: topics[topic]))
+        let (name, definition) = (topics[topic].name, topics.readDefinition(of: topics[topic]))
         return { [access] in access.refusal(of: .consume, on: name, definition, for: $0) == nil }
     }
 
@@ -143,7 +134,7 @@ extension Shard {
     ) -> Bool {
         guard let topic = topics.index(of: delivery.topic) else { return false }
         let (key, isAllowed, unreachable) = (dispatcher.key, mayShare(topic), peers.unreachable.nodes)
-        guard let (name, member) = sharing[key]?.assign(avoiding: unreachable, where: isAllowed) else {
+        guard let (name, member) = consumers.groups[key]?.assign(avoiding: unreachable, where: isAllowed) else {
             if mayRead(topic, dispatcher) { return false }
             // No member may consume this message. Set it aside, so that it does not block other topics.
             dispatcher.window.markNextSent(until: turn.now.monotonic + ConsumerLimits.groupAckTimeout)
@@ -164,13 +155,13 @@ extension Shard {
         else { return }
         let number = assignment.delivery.number
         let member = dispatcher.window[number]?.member
-        if let member { sharing[dispatcher.key]?.unassign(from: member) }
+        if let member { consumers.groups[dispatcher.key]?.unassign(from: member) }
         if isCompleted {
             dispatcher.window.remove(number)
             dispatcher.saves.noteProgress(&turn)
         } else if let member {
             dispatcher.window.requeue(number, wasDeclined: true)
-            sharing[dispatcher.key]?.pause(member)
+            consumers.groups[dispatcher.key]?.pause(member)
             retry(dispatcher, after: settings.groupPause, &turn)
         }
         serve(dispatcher, &turn)

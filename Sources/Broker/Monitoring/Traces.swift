@@ -1,57 +1,62 @@
 import Model
 
-// An operator can trace what happens to messages. The operator's event loop sends a ``TraceOrder`` to the loops of
-// every node, renews it every two seconds, and forwards their reports to the operator. With no active trace, each
-// message costs one check of an empty list.
+/// The traces that operators have started on this event loop's connections.
+///
+/// For each trace, the loop sends a ``TraceOrder`` to the loops of every node, renews it every two seconds, and
+/// forwards their reports to the operator. ``TraceWatches`` is the other side.
+package struct Traces {
+    /// The maximum number of traces that a loop collects.
+    private static let limit = 10
+    /// How often trace orders are renewed and missing messages are reported to the operator.
+    private static let interval: Duration = .seconds(2)
 
-extension Shard {
-    func startTrace(
-        _ command: Command.Trace, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
-    ) {
-        let session = sessions[sessionIndex]
+    private let location: ShardLocation
+    private var traces: [UInt64: Trace] = [:]
+
+    init(location: ShardLocation) { self.location = location }
+
+    var isEmpty: Bool { traces.isEmpty }
+
+    /// Returns the reason why a trace cannot be started; nil if it can.
+    package func refusal(of command: Command.Trace) -> Refusal? {
         let subject = command.subject
-        let action = AuditedAction(
-            .trace, on: subject.user ?? subject.topic?.text ?? "",
-            subject.user == nil ? "a topic" : subject.topic.map { "a user, in \($0)" } ?? "a user")
-        do throws(Refusal) {
-            if let refusal = access.monitoringRefusal(for: session.principal) { throw refusal }
-            guard subject.topic != nil || command.follows && subject.user?.isEmpty == false else {
-                throw .invalidMessage("specify a topic or a user to trace")
-            }
-            guard command.follows || subject.topic?.exact != nil else {
-                throw .invalidMessage("a trace needs a single topic: \"\(subject.topic!)\" is a wildcard")
-            }
-            guard tracing.traces.count < Tracing.traceLimit else { throw .traceLimit(Tracing.traceLimit) }
-        } catch {
-            return refuse(action, error, reference, sessionIndex, &turn)
+        guard subject.topic != nil || command.follows && subject.user?.isEmpty == false else {
+            return .invalidMessage("specify a topic or a user to trace")
         }
-        record(action, sessionIndex, &turn)
+        guard command.follows || subject.topic?.exact != nil else {
+            return .invalidMessage("a trace needs a single topic: \"\(subject.topic!)\" is a wildcard")
+        }
+        return traces.count < Self.limit ? nil : .traceLimit(Self.limit)
+    }
+
+    package mutating func start(
+        _ command: Command.Trace, _ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn
+    ) {
         let number = turn.nextNumber()
-        tracing.traces[number] = Trace(command, session.connection, reference, at: turn.now)
+        traces[number] = Trace(command, connection, reference, at: turn.now)
         askForMembers(number, &turn)
-        if tracing.traces.count == 1 { turn.schedule(.traces, at: turn.now.monotonic + Tracing.interval) }
+        if traces.count == 1 { turn.schedule(.traces, at: turn.now.monotonic + Self.interval) }
     }
 
     /// Ends the traces of a connection that is closing.
-    func endTraces(of connection: ConnectionID, _ turn: inout Turn) {
-        for number in tracing.traces.keys.sorted() where tracing.traces[number]?.connection == connection {
+    mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
+        guard !traces.isEmpty else { return }
+        for number in traces.keys.sorted() where traces[number]?.connection == connection {
             endTrace(number, &turn)
         }
     }
 
     /// Ends the traces of a session that has lost the permission to monitor.
-    func checkTraces(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
-        let session = sessions[sessionIndex]
-        guard !tracing.traces.isEmpty, let refusal = access.monitoringRefusal(for: session.principal) else { return }
-        for number in tracing.traces.keys.sorted() where tracing.traces[number]?.connection == session.connection {
-            turn.refuse(refusal, session.connection, tracing.traces[number]!.reference)
+    mutating func revoke(_ connection: ConnectionID, because refusal: Refusal, _ turn: inout Turn) {
+        for number in traces.keys.sorted() where traces[number]?.connection == connection {
+            turn.refuse(refusal, connection, traces[number]!.reference)
             endTrace(number, &turn)
         }
     }
 
-    private func endTrace(_ number: UInt64, _ turn: inout Turn) {
-        guard let trace = tracing.traces.removeValue(forKey: number) else { return }
-        if tracing.traces.isEmpty { turn.cancel(.traces) }
+    private mutating func endTrace(_ number: UInt64, _ turn: inout Turn) {
+        guard let trace = traces.removeValue(forKey: number) else { return }
+        if traces.isEmpty { turn.cancel(.traces) }
         guard trace.command.follows else { return }
         for node in trace.answers.keys.sorted() {
             order(number, trace, node, explains: false, follows: false, &turn)
@@ -75,19 +80,19 @@ extension Shard {
 
     /// Renews the trace orders and reports missing messages. If there was nothing to report, sends an empty reply, so
     /// that the client knows that the trace is still active.
-    func tracesAreDue(_ turn: inout Turn) {
-        for number in tracing.traces.keys.sorted() {
+    package mutating func renew(_ turn: inout Turn) {
+        for number in traces.keys.sorted() {
             askForMembers(number, &turn)
-            tell(number, isDue: true, &turn)
+            sendEvents(of: number, isDue: true, &turn)
         }
-        if !tracing.traces.isEmpty { turn.schedule(.traces, at: turn.now.monotonic + Tracing.interval) }
+        if !traces.isEmpty { turn.schedule(.traces, at: turn.now.monotonic + Self.interval) }
     }
 
     /// Handles the cluster status that a trace requested. Sends the trace order to all reachable nodes.
-    func traceReported(
-        _ number: UInt64, _ result: Result<StatusReport, Refusal>, _ turn: inout Turn
+    mutating func membersReported(
+        _ number: UInt64, _ result: Result<StatusReport, Refusal>, _ loop: LoopView, _ turn: inout Turn
     ) {
-        guard var trace = tracing.traces[number] else { return }
+        guard var trace = traces[number] else { return }
         let own = location.origin.node
         var reached = [own]
         if case .success(let report) = result {
@@ -99,13 +104,13 @@ extension Shard {
                 // If a user is traced, report a failed node only after the live nodes have answered. Until then, it is
                 // not clear whether the failed node matters for this user.
                 if trouble != before, trace.isReady || trace.command.subject.user == nil {
-                    trace.append([nodeEvent(id, trace, at: turn.now)])
+                    trace.append([nodeEvent(id, trace, loop, at: turn.now)])
                 }
                 if trouble == nil {
                     reached.append(id)
                 } else {
                     trace.answers[id] = nil
-                    trace.append(cutOff(id, &trace, at: turn.now))
+                    trace.append(cutOff(id, &trace, loop, at: turn.now))
                 }
             }
         }
@@ -116,21 +121,21 @@ extension Shard {
                 order(number, trace, node, explains: isNew, follows: trace.command.follows, &turn)
             }
         }
-        reportMissing(&trace, at: turn.now)
-        tracing.traces[number] = trace
-        markReadyIfAnswered(number, &turn)
-        tell(number, &turn)
+        reportMissing(&trace, loop, at: turn.now)
+        traces[number] = trace
+        markReadyIfAnswered(number, loop, &turn)
+        sendEvents(of: number, &turn)
     }
 
     /// Reports that a node is unreachable (and since when), or that it is reachable again.
-    private func nodeEvent(_ id: NodeID, _ trace: Trace, at now: Now) -> TraceEvent {
+    private func nodeEvent(_ id: NodeID, _ trace: Trace, _ loop: LoopView, at now: Now) -> TraceEvent {
         let (name, trouble, _) = trace.members[id] ?? (id.description, nil, 0)
         guard let trouble else {
             var event = TraceEvent(.node, at: now.wall, node: name)
             event.reason = "can be reached again"
             return event
         }
-        var event = TraceEvent(.node, at: peers.lostSince[id] ?? now.wall, node: name)
+        var event = TraceEvent(.node, at: loop.peers.lostSince[id] ?? now.wall, node: name)
         let consequence =
             trace.command.subject.user != nil && trace.hasFoundUser
             ? "the user is connected to another node" : "its subscribers get no messages from this node"
@@ -139,11 +144,12 @@ extension Shard {
     }
 
     /// Reports the subscribers of a node that can no longer be reached.
-    private func cutOff(_ id: NodeID, _ trace: inout Trace, at now: Now) -> [TraceEvent] {
+    private func cutOff(_ id: NodeID, _ trace: inout Trace, _ loop: LoopView, at now: Now) -> [TraceEvent] {
         let (name, trouble, _) = trace.members[id] ?? (id.description, nil, 0)
         return trace.takeClients(of: id).map { client in
             var event = TraceEvent(
-                .subscriber, at: peers.lostSince[id] ?? now.wall, node: name, topic: trace.command.subject.topic?.exact)
+                .subscriber, at: loop.peers.lostSince[id] ?? now.wall, node: name,
+                topic: trace.command.subject.topic?.exact)
             (event.client, event.outcome) = (client, .unreachable)
             event.reason = "its node \(trouble ?? "cannot be reached")"
             return event
@@ -151,9 +157,9 @@ extension Shard {
     }
 
     /// Reports messages that have not arrived at a node in time.
-    private func reportMissing(_ trace: inout Trace, at now: Now) {
+    private func reportMissing(_ trace: inout Trace, _ loop: LoopView, at now: Now) {
         for journey in trace.takeDue(at: now.monotonic) {
-            guard isOnDisk(journey.topic) else { continue }
+            guard loop.isOnDisk(journey.topic) else { continue }
             for (id, member) in trace.members.sorted(by: { $0.key < $1.key }) where !journey.reached.contains(id) {
                 trace.append([missing(journey.message, journey.topic, at: member, now)])
             }
@@ -161,30 +167,32 @@ extension Shard {
     }
 
     /// Handles a report about a trace from an event loop of any node.
-    func traced(_ report: TraceReport, _ turn: inout Turn) {
-        guard report.id.origin == location.origin, var trace = tracing.traces[report.id.number],
-            let sessionIndex = sessions.index(of: trace.connection)
+    mutating func collect(_ report: TraceReport, _ loop: LoopView, _ turn: inout Turn) {
+        guard report.id.origin == location.origin, var trace = traces[report.id.number],
+            let sessionIndex = loop.sessions.index(of: trace.connection)
         else { return }
         for event in report.events {
             var event = event
             let about = NodeID(event.node) ?? report.node
             if about != report.node, noteFormerUsers(event, of: about, &trace) { continue }
             event.node = trace.members[about]?.name ?? event.node
-            if !event.data.isEmpty, !mayRead(event.topic, sessions[sessionIndex].principal) { event.data = [] }
+            if !event.data.isEmpty, !loop.mayRead(event.topic, loop.sessions[sessionIndex].principal) {
+                event.data = []
+            }
             trace.append([event])
-            note(event, from: report.node, &trace, at: turn.now)
+            note(event, from: report.node, &trace, loop, at: turn.now)
         }
         trace.leaveOut(report.leftOut)
         if report.loops > 0, trace.answers[report.node] != nil {
             trace.answers[report.node]!.loops = report.loops
             trace.answers[report.node]!.answered.insert(report.loop)
         }
-        tracing.traces[report.id.number] = trace
-        markReadyIfAnswered(report.id.number, &turn)
-        tell(report.id.number, &turn)
+        traces[report.id.number] = trace
+        markReadyIfAnswered(report.id.number, loop, &turn)
+        sendEvents(of: report.id.number, &turn)
     }
 
-    private func note(_ event: TraceEvent, from node: NodeID, _ trace: inout Trace, at now: Now) {
+    private func note(_ event: TraceEvent, from node: NodeID, _ trace: inout Trace, _ loop: LoopView, at now: Now) {
         switch event.kind {
         case .subscriber:
             trace.hasFoundUser = true
@@ -193,7 +201,7 @@ extension Shard {
         case .closed: if let client = event.client { trace.forget(client, at: node) }
         case .published, .arrived:
             guard let message = event.message, let topic = event.topic,
-                trace.note(message, topic, at: node, now.monotonic), isOnDisk(topic)
+                trace.note(message, topic, at: node, now.monotonic), loop.isOnDisk(topic)
             else { return }
             // These nodes are known to be down or unreachable, so report the message as missing without waiting.
             for (id, member) in trace.members.sorted(by: { $0.key < $1.key }) where member.trouble != nil {
@@ -215,10 +223,6 @@ extension Shard {
         return trace.members[node]?.trouble == nil || !trace.describedNodes.insert(node).inserted
     }
 
-    /// Whether a topic is stored on disk. Only the messages of such topics must reach every node. A memory topic is
-    /// forwarded only to nodes with subscribers.
-    private func isOnDisk(_ topic: TopicName) -> Bool { topics[topic]?.definition.durability == .disk }
-
     private func missing(
         _ message: Stamp, _ topic: TopicName, at member: (name: String, trouble: String?, lag: UInt64), _ now: Now
     ) -> TraceEvent {
@@ -227,15 +231,10 @@ extension Shard {
         return event
     }
 
-    private func mayRead(_ name: TopicName?, _ principal: Principal) -> Bool {
-        guard let state = name.flatMap({ topics[$0] }) else { return false }
-        return access.refusal(of: .read, on: state.name, readDefinition(of: state), for: principal) == nil
-    }
-
     /// Marks a trace as ready when all nodes have answered, or after a timeout. Reports the nodes that have not
     /// answered.
-    private func markReadyIfAnswered(_ number: UInt64, _ turn: inout Turn) {
-        guard var trace = tracing.traces[number], !trace.isReady, !trace.answers.isEmpty,
+    private mutating func markReadyIfAnswered(_ number: UInt64, _ loop: LoopView, _ turn: inout Turn) {
+        guard var trace = traces[number], !trace.isReady, !trace.answers.isEmpty,
             trace.isAnswered || turn.now.monotonic >= trace.answersDue
         else { return }
         let own = trace.members[location.origin.node]?.name ?? location.origin.node.description
@@ -246,27 +245,27 @@ extension Shard {
             trace.append([event])
         }
         if let name = trace.command.subject.topic?.exact {
-            if topics.index(of: name) == nil {
+            if loop.topics.index(of: name) == nil {
                 var event = TraceEvent(.topic, at: turn.now.wall, node: own, topic: name)
-                let near = topics.names.near(name).map { "\"\($0)\"" }.joined(separator: " or ")
+                let near = loop.topics.names.near(name).map { "\"\($0)\"" }.joined(separator: " or ")
                 event.reason = "the topic does not exist" + (near.isEmpty ? "" : ": did you mean \(near)?")
                 trace.append([event])
             }
         }
         if trace.command.subject.user != nil {
             for (id, member) in trace.members.sorted(by: { $0.key < $1.key }) where member.trouble != nil {
-                trace.append([nodeEvent(id, trace, at: turn.now)])
+                trace.append([nodeEvent(id, trace, loop, at: turn.now)])
             }
-            if !trace.hasFoundUser { trace.append([absence(trace, at: turn.now)]) }
+            if !trace.hasFoundUser { trace.append([absence(trace, loop, at: turn.now)]) }
         }
         trace.append([TraceEvent(.ready, at: turn.now.wall, node: own)])
         trace.isReady = true
-        tracing.traces[number] = trace
+        traces[number] = trace
     }
 
     /// Reports that the traced user is not connected. For each unreachable node, says whether the user was connected
     /// there.
-    private func absence(_ trace: Trace, at now: Now) -> TraceEvent {
+    private func absence(_ trace: Trace, _ loop: LoopView, at now: Now) -> TraceEvent {
         let subject = trace.command.subject
         var event = TraceEvent(.subscriber, at: now.wall, node: "", topic: subject.topic?.exact)
         event.client = TraceEvent.Client(user: subject.user ?? "", session: "")
@@ -278,15 +277,17 @@ extension Shard {
             case true?:
                 event.node = member.name
                 event.outcome = .unreachable
-                event.time = peers.lostSince[id] ?? now.wall
+                event.time = loop.peers.lostSince[id] ?? now.wall
                 event.reason += "; it was connected to \(member.name), which \(trouble)"
             case false?: event.reason += "; it was not connected to \(member.name), which \(trouble)"
             case nil:
                 event.reason += "; it is unknown whether it was connected to \(member.name), which \(trouble)"
             }
         }
-        if let absentee = trace.command.absentee, let name = subject.topic?.exact, let topic = topics.index(of: name),
-            let obstacle = access.obstacle(to: .read, name, readDefinition(of: topics[topic]), for: absentee)
+        if let absentee = trace.command.absentee, let name = subject.topic?.exact,
+            let topic = loop.topics.index(of: name),
+            let obstacle = loop.access.obstacle(
+                to: .read, name, loop.topics.readDefinition(of: loop.topics[topic]), for: absentee)
         {
             event.reason += "; it could not read the topic: \(obstacle)"
         }
@@ -294,17 +295,19 @@ extension Shard {
     }
 
     /// Called when the client can receive more events.
-    func resumeTrace(of connection: ConnectionID, _ turn: inout Turn) {
-        for number in tracing.traces.keys.sorted() where tracing.traces[number]?.connection == connection {
-            tracing.traces[number]!.resume()
-            tell(number, &turn)
+    mutating func drained(_ connection: ConnectionID, _ turn: inout Turn) {
+        guard !traces.isEmpty else { return }
+        for number in traces.keys.sorted() where traces[number]?.connection == connection {
+            traces[number]!.resume()
+            sendEvents(of: number, &turn)
         }
     }
 
-    private func tell(_ number: UInt64, isDue: Bool = false, _ turn: inout Turn) {
-        guard let trace = tracing.traces[number] else { return }
+    /// Sends the queued events to the operator, if the client is ready for them.
+    private mutating func sendEvents(of number: UInt64, isDue: Bool = false, _ turn: inout Turn) {
+        guard let trace = traces[number] else { return }
         let own = trace.members[location.origin.node]?.name ?? location.origin.node.description
-        guard let reply = tracing.traces[number]!.next(isDue: isDue, at: turn.now.wall, node: own) else { return }
+        guard let reply = traces[number]!.next(isDue: isDue, at: turn.now.wall, node: own) else { return }
         turn.emit(.reply(trace.connection, trace.reference, reply))
         if reply.isLast { endTrace(number, &turn) }
     }

@@ -84,7 +84,7 @@ struct Censuses {
         return number
     }
 
-    mutating func receive(_ report: CensusReport, _ sessions: inout Sessions, _ turn: inout Turn) {
+    mutating func collect(_ report: CensusReport, _ sessions: inout Sessions, _ turn: inout Turn) {
         let (number, origin) = (report.id.number, report.users.origin)
         guard pending[number]?.unanswered.contains(origin.node) == true else { return }
         var node =
@@ -98,11 +98,11 @@ struct Censuses {
         }
         pending[number]?.nodes[origin.node] = node
         if node.answeredLoops == report.loops { pending[number]?.unanswered.remove(origin.node) }
-        if pending[number]?.unanswered.isEmpty == true { finish(number, &sessions, &turn) }
+        if pending[number]?.unanswered.isEmpty == true { reply(to: number, &sessions, &turn) }
     }
 
     /// Replies with the nodes that have answered completely.
-    mutating func finish(_ number: UInt64, _ sessions: inout Sessions, _ turn: inout Turn) {
+    mutating func reply(to number: UInt64, _ sessions: inout Sessions, _ turn: inout Turn) {
         turn.cancel(.census(number))
         guard let census = pending.removeValue(forKey: number), sessions.index(of: census.connection) != nil else {
             return
@@ -119,9 +119,10 @@ extension Shard {
         if let refusal = access.monitoringRefusal(for: sessions[sessionIndex].principal) {
             return turn.refuse(refusal, connection, reference)
         }
-        guard
-            let number = censuses.start(asking: [location.origin.node] + peers.reachable, connection, reference, &turn)
-        else { return turn.refuse(.rateLimited, connection, reference) }
+        let nodes = [location.origin.node] + peers.reachable
+        guard let number = monitoring.startCensus(asking: nodes, connection, reference, &turn) else {
+            return turn.refuse(.rateLimited, connection, reference)
+        }
         sessions[sessionIndex].deferReply()
         sendToAllLoops(.census(RequestID(origin: location.origin, loop: location.loop, number: number)), &turn)
     }

@@ -17,7 +17,7 @@ extension Shard {
             return ask(.figures(connection, reference), connection, &turn)
         }
         turn.answer(.followingFigures, connection, reference)
-        figures.append(connection, &turn)
+        monitoring.followFigures(connection, &turn)
     }
 
     /// Handles the result of a `.report` effect: the status of the node and the cluster.
@@ -31,31 +31,12 @@ extension Shard {
             answerWithReport(result, connection, reference, &turn) { .cluster($0.cluster) }
         case .figures(let connection, let reference):
             answerWithReport(result, connection, reference, &turn) { .figures($0) }
-        case .followedFigures:
-            let followers = figures.reported(&turn)
-            guard case .success(let report) = result else { return }
-            for connection in followers {
-                // Stale metrics are useless, so a congested connection skips this report.
-                guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else {
-                    continue
-                }
-                turn.emit(.notify(connection, .figures(report)))
-            }
-        case .trace(let number): traceReported(number, result, &turn)
+        case .followedFigures: monitoring.figuresReported(result, sessions, &turn)
+        case .trace(let number): monitoring.traces.membersReported(number, result, view, &turn)
         case .resolve, .follow, .history, .row, .retained, .removal, .describe, .presence, .group, .groupRecords,
             .consumer, .consumerRecords, .numbered, .bookmark, nil:
             break
         }
-    }
-
-    /// Stops sending metrics to a session that may no longer see them.
-    func checkFigures(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
-        let connection = sessions[sessionIndex].connection
-        guard figures.contains(connection),
-            let refusal = access.monitoringRefusal(for: sessions[sessionIndex].principal)
-        else { return }
-        figures.remove(connection)
-        turn.emit(.notify(connection, .figuresEnded(refusal)))
     }
 
     private func ask(_ purpose: ReadPurpose, _ connection: ConnectionID, _ turn: inout Turn) {

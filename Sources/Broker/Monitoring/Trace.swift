@@ -1,85 +1,5 @@
 import Model
 
-/// The tracing state of one event loop. The loop reports events for every operator's trace, and collects events for the
-/// operators connected to it.
-struct Tracing {
-    /// The maximum number of traces for which a loop reports events. Further orders are ignored.
-    static let watchLimit = 64
-    /// The maximum number of traces that a loop collects.
-    static let traceLimit = 10
-    /// How often trace orders are renewed and missing messages are reported to the operator.
-    static let interval: Duration = .seconds(2)
-    /// How long a trace order stays valid without renewal. After that, the operator is assumed to be gone.
-    static let orderLimit: Duration = .seconds(10)
-    /// How long nodes have to answer.
-    static let answerLimit: Duration = .seconds(3)
-
-    private(set) var watches: [Watch] = []
-    /// The traces that this loop collects, keyed by number.
-    var traces: [UInt64: Trace] = [:]
-    var receipts = ReceiptChecks()
-    var refusals = RefusedSubscriptions()
-    /// Who is connected to the other nodes.
-    var users = KnownUsers()
-    /// For each trace that has asked for the state of subscribers: how many clients must still be checked to see
-    /// whether they are reading.
-    var unexplained: [TraceID: Int] = [:]
-
-    /// Whether any trace needs events from this loop.
-    var isWatching: Bool { !watches.isEmpty }
-
-    /// When the next trace order expires unless it is renewed.
-    var nextEnd: MonotonicTime { watches.map(\.end).min() ?? .distantFuture }
-
-    /// Applies a trace order. It replaces earlier orders for the same trace.
-    mutating func apply(_ order: TraceOrder, at now: Now) {
-        let index = watches.firstIndex { $0.id == order.id }
-        if let index, order.follows {
-            watches[index].end = now.monotonic + Self.orderLimit
-        } else if let index {
-            watches.remove(at: index)
-        } else if order.follows, watches.count < Self.watchLimit {
-            watches.append(Watch(order, at: now))
-        }
-    }
-
-    mutating func endOrders(at now: MonotonicTime) { watches.removeAll { $0.end <= now } }
-
-    /// Whether a message can be reported. If the rate limit is exceeded, the message is counted as left out.
-    mutating func admitsMessage(_ index: Int, at now: MonotonicTime) -> Bool {
-        if watches[index].pace.tryAcquire(at: now) { return true }
-        watches[index].leftOut += 1
-        return false
-    }
-
-    /// Returns the number of messages that were left out since the last call.
-    mutating func takeLeftOut(_ index: Int) -> UInt64 {
-        defer { watches[index].leftOut = 0 }
-        return watches[index].leftOut
-    }
-
-    /// One trace for which this loop reports events.
-    struct Watch {
-        /// The rate limit for reported messages: messages per second, and burst size.
-        private static let (rate, burst) = (100, 200)
-
-        let id: TraceID
-        let subject: TraceSubject
-        /// When the trace began. Earlier messages are not traced, although clients may still receive them from the log.
-        let begin: WallTime
-        fileprivate(set) var end: MonotonicTime
-        fileprivate var pace: TokenBucket
-        /// The number of messages that were not reported since the last report.
-        fileprivate(set) var leftOut: UInt64 = 0
-
-        init(_ order: TraceOrder, at now: Now) {
-            (id, subject, begin) = (order.id, order.subject, now.wall)
-            end = now.monotonic + Tracing.orderLimit
-            pace = TokenBucket(burst: Self.burst, perSecond: Self.rate, at: now.monotonic)
-        }
-    }
-}
-
 /// A trace started by an operator who is connected to this loop. It collects the reports from the loops of all nodes.
 struct Trace {
     /// The maximum number of events queued for the operator. Further events are dropped.
@@ -90,6 +10,8 @@ struct Trace {
     static let clientLimit = 200
     /// How long a message may take to reach a node before it is reported as missing.
     static let arrivalLimit: Duration = .seconds(2)
+    /// How long nodes have to answer.
+    static let answerLimit: Duration = .seconds(3)
 
     let connection: ConnectionID
     let reference: RequestReference
@@ -115,12 +37,12 @@ struct Trace {
     private var waiting: [TraceEvent] = []
     private var leftOut: UInt64 = 0
     /// Whether the operator's client can receive more events.
-    private var isRead = true
+    private var isClientReady = true
     private var isSilent = true
 
     init(_ command: Command.Trace, _ connection: ConnectionID, _ reference: RequestReference, at now: Now) {
         (self.command, self.connection, self.reference) = (command, connection, reference)
-        answersDue = now.monotonic + Tracing.answerLimit
+        answersDue = now.monotonic + Self.answerLimit
     }
 
     /// Whether all loops of all nodes that were asked have answered.
@@ -195,7 +117,7 @@ struct Trace {
     mutating func leaveOut(_ count: UInt64) { leftOut = leftOut.addingWithSaturation(count) }
 
     /// Records that the client has processed the last events and can receive more.
-    mutating func resume() { isRead = true }
+    mutating func resume() { isClientReady = true }
 
     /// The next events for the client; nil if the client is not ready or there are no events.
     ///
@@ -203,13 +125,13 @@ struct Trace {
     ///   call, the method returns an empty reply as a keepalive.
     mutating func next(isDue: Bool = false, at time: WallTime, node: String) -> Reply? {
         defer { if isDue { isSilent = true } }
-        guard isRead, !waiting.isEmpty || leftOut > 0 || isOver || isDue && isSilent else { return nil }
+        guard isClientReady, !waiting.isEmpty || leftOut > 0 || isOver || isDue && isSilent else { return nil }
         if leftOut > 0 {
             var event = TraceEvent(.leftOut, at: time, node: node)
             event.count = leftOut
             waiting.append(event)
         }
-        defer { (waiting, leftOut, isRead, isSilent) = ([], 0, false, false) }
+        defer { (waiting, leftOut, isClientReady, isSilent) = ([], 0, false, false) }
         return .traced(waiting, isLast: isOver)
     }
 }

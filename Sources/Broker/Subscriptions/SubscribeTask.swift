@@ -1,19 +1,5 @@
 import Model
 
-/// The subscriptions of one event loop that are being set up.
-struct SubscribeTasks {
-    private var tasks: [SubscribeTask.ID: SubscribeTask] = [:]
-    /// Wildcard subscriptions that are being activated, at most one for each session.
-    var activations: [ConnectionID: WildcardActivation] = [:]
-
-    subscript(id: SubscribeTask.ID) -> SubscribeTask? {
-        _read { yield tasks[id] }
-        _modify { yield &tasks[id] }
-    }
-
-    mutating func remove(_ id: SubscribeTask.ID) -> SubscribeTask? { tasks.removeValue(forKey: id) }
-}
-
 /// One filter of a subscribe command that is being set up.
 package struct SubscribeTask {
     package typealias ID = UInt64

@@ -1,0 +1,109 @@
+import Model
+
+/// The consumers that are open on one event loop, including the dispatchers of consumer groups.
+package struct Consumers {
+    private var all: [ConsumerID: Consumer] = [:]
+    private var ofConnections: [ConnectionID: Consumer] = [:]
+    private var ofFilters = FilterTree<ArrivalList<ConsumerID>>()
+    /// The number of consumers that use each filter. Unlike `ofFilters`, this dictionary can be iterated without
+    /// sorting.
+    private var countsOfFilters: [TopicFilter: UInt64] = [:]
+    /// The number of filters that the consumers read.
+    private(set) var filterCount = 0
+    /// The members of the consumer groups.
+    var groups = ConsumerGroups()
+
+    package init() {}
+
+    /// Whether any consumer has a filter. If so, the caller must offer new messages to the consumers.
+    var hasFilters: Bool { filterCount > 0 }
+
+    subscript(id: ConsumerID) -> Consumer? { all[id] }
+
+    subscript(connection: ConnectionID) -> Consumer? { ofConnections[connection] }
+
+    mutating func insert(_ consumer: Consumer) {
+        all[consumer.id] = consumer
+        if let client = consumer.client {
+            ofConnections[client.connection] = consumer
+        } else {
+            groups[consumer.key]?.dispatcherOpened(consumer.id)
+        }
+    }
+
+    /// - Parameter delay: if the consumer is a dispatcher, when to check whether this loop must open it again.
+    mutating func remove(_ consumer: Consumer, reopenDispatcherAfter delay: Duration, _ turn: inout Turn) {
+        all[consumer.id] = nil
+        if let client = consumer.client { ofConnections[client.connection] = nil }
+        groups[consumer.key]?.dispatcherClosed(retryAfter: delay, &turn)
+    }
+
+    mutating func add(_ filter: TopicFilter, of id: ConsumerID) {
+        ofFilters.edit(filter) { $0.append(id) }
+        filterCount += 1
+        countsOfFilters[filter, default: 0] += 1
+    }
+
+    mutating func remove(_ filter: TopicFilter, of id: ConsumerID) {
+        ofFilters.edit(filter) { $0.remove(id) }
+        filterCount -= 1
+        countsOfFilters[filter] = countsOfFilters[filter].flatMap { $0 > 1 ? $0 - 1 : nil }
+    }
+
+    /// The number of subscriptions that match each topic. To bound the work, wildcard subscriptions are no longer
+    /// counted once `limit` topic names have been checked.
+    func counts(among topics: Topics, limit: Int) -> [TopicName: UInt64] {
+        var (counts, left): ([TopicName: UInt64], Int) = ([:], limit)
+        for (filter, count) in countsOfFilters where left > 0 || filter.exact != nil {
+            let portion = topics.portion(matching: filter, after: nil, limit: left)
+            for name in portion.names { counts[name, default: 0] += count }
+            if filter.exact == nil { left -= 1 + portion.count }
+        }
+        return counts
+    }
+
+    /// How many connections of this loop receive a topic's messages, with or without a consumer.
+    func subscriberCount(of name: TopicName, among topics: Topics) -> Int {
+        (topics[name]?.followerCount ?? 0) + reading(name).count
+    }
+
+    /// The consumers that read a topic, without duplicates.
+    func reading(_ topic: TopicName) -> [Consumer] {
+        guard hasFilters else { return [] }
+        let matches = ofFilters.matches(topic)
+        if matches.count == 1 { return matches[0].value.compactMap { all[$0] } }
+        var seen: Set<ConsumerID> = []
+        return matches.flatMap(\.value).compactMap { seen.insert($0).inserted ? all[$0] : nil }
+    }
+
+    // MARK: Dispatchers
+
+    /// The dispatchers that this loop runs, sorted by id.
+    var dispatchers: [Consumer] { groups.dispatchers.compactMap { all[$0] } }
+
+    /// The dispatcher of a group, if this loop runs it.
+    func dispatcher(of key: ConsumerKey) -> Consumer? { groups[key]?.dispatcher.flatMap { all[$0] } }
+
+    /// Requeues a group's messages after a member has joined, left or changed.
+    ///
+    /// - Returns: the group's dispatcher, which may now have messages to send; nil if this loop does not run it.
+    func requeueDeliveries(of key: ConsumerKey, after event: PresenceEvent) -> Consumer? {
+        guard let dispatcher = dispatcher(of: key) else { return nil }
+        // If the member has left, requeue its messages. If it has joined or changed, requeue the messages that were set
+        // aside because no member could take them. This member may be able to take them.
+        let holder = event.what == .left ? event.key.connection : nil
+        for delivery in dispatcher.window.inFlight(where: { $0.member == holder }) {
+            dispatcher.window.requeue(delivery.id.number)
+        }
+        if event.what != .left { dispatcher.reader.unparkAll() }
+        return dispatcher
+    }
+}
+
+extension Topics {
+    /// The next topics that match a filter. An exact name needs no search.
+    func portion(matching filter: TopicFilter, after last: TopicName?, limit: Int) -> TopicNames.Portion {
+        guard let name = filter.exact else { return names.matching(filter, after: last, limit: limit) }
+        return TopicNames.Portion(names: index(of: name) == nil ? [] : [name])
+    }
+}

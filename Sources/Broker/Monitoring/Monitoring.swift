@@ -1,0 +1,81 @@
+import Model
+
+/// What operators observe through one event loop: the node's metrics, counts of the cluster's clients, and traces.
+///
+/// All of these need the permission to monitor. Metrics and traces are streams, which end when the operator's
+/// connection closes or loses that permission.
+package struct Monitoring {
+    private var figures = FigureFollowers()
+    private var censuses = Censuses()
+    /// The traces of the operators who are connected to this loop.
+    package var traces: Traces
+    /// The traces, from any node, for which this loop reports events.
+    var watches: TraceWatches
+
+    package init(location: ShardLocation) {
+        traces = Traces(location: location)
+        watches = TraceWatches(location: location)
+    }
+
+    /// Whether any trace needs events from this loop.
+    var isTracing: Bool { !watches.isEmpty }
+
+    /// Ends the streams of a closing connection, and the checks of whether it is reading.
+    package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
+        figures.remove(connection)
+        traces.closed(connection, &turn)
+        watches.closed(connection, &turn)
+    }
+
+    /// Ends the streams of a session if it has lost the permission to monitor.
+    package mutating func checkAccess(of session: Session, _ access: AccessPolicy, _ turn: inout Turn) {
+        let connection = session.connection
+        guard figures.contains(connection) || !traces.isEmpty,
+            let refusal = access.monitoringRefusal(for: session.principal)
+        else { return }
+        if figures.contains(connection) {
+            figures.remove(connection)
+            turn.emit(.notify(connection, .figuresEnded(refusal)))
+        }
+        traces.revoke(connection, because: refusal, &turn)
+    }
+
+    // MARK: Metrics
+
+    package mutating func followFigures(_ connection: ConnectionID, _ turn: inout Turn) {
+        figures.append(connection, &turn)
+    }
+
+    package mutating func figuresAreDue(_ turn: inout Turn) { figures.ask(&turn) }
+
+    /// Sends the metrics to the connections that follow them.
+    mutating func figuresReported(_ result: Result<StatusReport, Refusal>, _ sessions: Sessions, _ turn: inout Turn) {
+        let followers = figures.reported(&turn)
+        guard case .success(let report) = result else { return }
+        for connection in followers {
+            // Stale metrics are useless, so a congested connection skips this report.
+            guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else {
+                continue
+            }
+            turn.emit(.notify(connection, .figures(report)))
+        }
+    }
+
+    // MARK: Censuses
+
+    /// Returns the number of a new census; nil if too many are running.
+    mutating func startCensus(
+        asking nodes: [NodeID], _ connection: ConnectionID, _ reference: RequestReference, _ turn: inout Turn
+    ) -> UInt64? {
+        censuses.start(asking: nodes, connection, reference, &turn)
+    }
+
+    mutating func censusReported(_ report: CensusReport, _ sessions: inout Sessions, _ turn: inout Turn) {
+        censuses.collect(report, &sessions, &turn)
+    }
+
+    /// Replies to a census without the nodes that have not answered in time.
+    mutating func censusIsDue(_ number: UInt64, _ sessions: inout Sessions, _ turn: inout Turn) {
+        censuses.reply(to: number, &sessions, &turn)
+    }
+}

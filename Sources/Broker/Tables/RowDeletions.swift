@@ -1,0 +1,62 @@
+import Model
+
+/// The publishes to tables that must wait while the last value of a row is read for its deletion.
+package struct RowDeletions {
+    private let readBytes: Int
+    /// A table has a queue only while a publish is waiting.
+    private var queues: [TopicName: RowDeletionQueue] = [:]
+
+    /// - Parameter readBytes: the maximum size of a row that is read.
+    package init(readBytes: Int) { self.readBytes = readBytes }
+
+    /// Whether publishes to a table are waiting. Later publishes must then wait too.
+    package func isBlocking(_ table: TopicName) -> Bool { queues[table] != nil }
+
+    /// Whether a table accepts no more publishes for now.
+    package func isFull(_ table: TopicName) -> Bool { queues[table]?.isFull == true }
+
+    package mutating func append(_ draft: Draft, _ entry: PublishBatch.Entry) {
+        queues[entry.topic, default: RowDeletionQueue()].append(draft, entry)
+    }
+
+    /// Reads the rows of a table that publishes are about to delete.
+    package mutating func readRows(of table: TopicName, _ topics: Topics, _ turn: inout Turn) {
+        let generation = topics[table]?.definition.generation ?? 0
+        for (index, key) in queues[table]?.readable ?? [] {
+            let id = turn.newRead(for: .removal(table))
+            queues[table]!.markReading(at: index, by: id)
+            let read = TopicRead(
+                topic: table, generation: generation, mode: .row(key, through: topics.deliveredThrough),
+                messageLimit: 1, byteLimit: readBytes, waitsForRepairs: false)
+            turn.emit(.read(id, read))
+        }
+    }
+
+    /// Returns the publishes that no longer have to wait after a row was read. If the row was not found or could not be
+    /// read, it is deleted without its old value.
+    package mutating func rowRead(
+        _ id: ReadID, _ result: Result<TopicPage, Refusal>, of table: TopicName, _ sessions: inout Sessions
+    ) -> PublishBatch {
+        let found = try? result.get().messages.first
+        queues[table]?.found(found.flatMap { FormerRow($0.record) }, by: id)
+        var batch = PublishBatch()
+        for (draft, entry) in queues[table]?.takeReady() ?? [] {
+            // A publish that requires durability stays pending until its record is durable.
+            if !entry.acknowledgement.waits { sessions.completeDeferredReply(of: entry.connection) }
+            batch.drafts.append(draft)
+            batch.entries.append(entry)
+        }
+        if queues[table]?.isEmpty == true { queues[table] = nil }
+        batch.removals = [table]
+        return batch
+    }
+
+    /// Refuses the publishes queued for a deleted table. If the table is created again, it is a different table and may
+    /// have other permissions.
+    package mutating func tableEnded(_ table: TopicName, _ sessions: inout Sessions, _ turn: inout Turn) {
+        for entry in queues.removeValue(forKey: table)?.entries ?? [] {
+            sessions.completeDeferredReply(of: entry.connection)
+            turn.refuse(.topicUnknown(table), entry.connection, entry.reference)
+        }
+    }
+}

@@ -1,0 +1,41 @@
+import Broker
+import Model
+import Testing
+
+@Suite("The row deletions of a loop")
+struct RowDeletionsTests {
+    private let table = topic("table")
+
+    private func append(_ event: RowEvent, _ key: String, to deletions: inout RowDeletions) {
+        let draft = Draft(
+            topic: table, event: event.rawValue, key: key, publisher: "alice", source: "s1", messageID: nil,
+            timeToLive: nil, payload: event == .delete ? Message.null : Array("{}".utf8),
+            row: RowDraft(readers: .kept, rights: .all, writer: nil))
+        let entry = PublishBatch.Entry(
+            connection: .number(1), reference: .named(key), topic: table, acknowledgement: .accepted)
+        deletions.append(draft, entry)
+    }
+
+    @Test("hold later publishes until the row is read, and release them in order even if the read fails")
+    func order() throws {
+        var (deletions, sessions, turn) = (RowDeletions(readBytes: 1_000), Sessions(), Turn())
+        append(.delete, "a", to: &deletions)
+        append(.update, "b", to: &deletions)
+        for _ in 0..<2 { deletions.readRows(of: table, Topics(), &turn) }
+        #expect(turn.words == ["read table"])
+        #expect(deletions.isBlocking(table) && !deletions.isBlocking(topic("other")))
+        let id = try #require(turn.effects.compactMap { if case .read(let id, _) = $0 { id } else { nil } }.first)
+        let batch = deletions.rowRead(id, .failure(.rateLimited), of: table, &sessions)
+        #expect(batch.drafts.map(\.key) == ["a", "b"])
+        #expect(!deletions.isBlocking(table))
+    }
+
+    @Test("are limited, and are refused when their table is deleted")
+    func tableEnded() {
+        var (deletions, sessions, turn) = (RowDeletions(readBytes: 1_000), Sessions(), Turn())
+        for index in 0..<1_024 { append(.delete, "\(index)", to: &deletions) }
+        #expect(deletions.isFull(table))
+        deletions.tableEnded(table, &sessions, &turn)
+        #expect(turn.effects.count == 1_024 && !deletions.isBlocking(table))
+    }
+}
