@@ -87,7 +87,7 @@ struct AuditTests {
             quota.admits(kind, bytes: 1_000, by: user, at: time(hours))
         }
         func counted(_ hours: Int64, isLast: Bool = false) -> [String] {
-            quota.takeCounted(at: time(hours), isLast: isLast).map { "\($0.user): \($0.action.detail)" }
+            quota.drainSummaries(at: time(hours), isLast: isLast).map { "\($0.user): \($0.action.detail)" }
         }
         #expect(counted(0).isEmpty)
         var bytes = 0

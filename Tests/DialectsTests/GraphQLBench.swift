@@ -139,7 +139,7 @@ let refusals: [Refusal] = {
         .notSupported("not yet"), .cursorTooOld(name("chat"), []), .notReplicated("late"),
         .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .originForbidden("http://evil"),
         .subscriptionLimit(3), .queryWrong("wrong"), .tableUnknown("chat"), .queryLimit(3), .queryShare(3),
-        .queryLine(3, bytes: 4), .presenceLimit(3), .groupLimit(name("chat"), own: 3, all: 4),
+        .queryQueueLimit(3, bytes: 4), .presenceLimit(3), .groupLimit(name("chat"), own: 3, all: 4),
         .requestFailed(.nodeBusy), .traceLimit(3),
         .draining, .unavailable("the disk is full"), .memberUnknown("node-9"), .memberNeeded("it lives"),
         .scheduleUnknown("s"), .scheduleLimit(.ids), .backupUnderWay("since noon"), .internal("broken"),
@@ -150,7 +150,8 @@ let refusals: [Refusal] = {
             .topicUnknown, .topicExists, .rowUnknown, .notATable, .notSupported, .cursorTooOld, .notReplicated,
             .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .originForbidden, .subscriptionLimit,
             .queryWrong, .tableUnknown, .queryLimit,
-            .queryShare, .queryLine, .presenceLimit, .groupLimit, .traceLimit, .requestFailed, .draining, .unavailable,
+            .queryShare, .queryQueueLimit, .presenceLimit, .groupLimit, .traceLimit, .requestFailed, .draining,
+            .unavailable,
             .memberUnknown, .memberNeeded, .scheduleUnknown, .scheduleLimit, .backupUnderWay, .internal:
             break
         }

@@ -45,7 +45,7 @@ package struct AuditQuota {
     /// per hour.
     ///
     /// - Parameter isLast: whether to return the summaries immediately, because the node is shutting down.
-    package mutating func takeCounted(
+    package mutating func drainSummaries(
         at time: WallTime, isLast: Bool = false
     ) -> [(user: String, action: AuditedAction)] {
         let now = time.milliseconds / 3_600_000

@@ -53,7 +53,7 @@ package struct AuditedAction: Equatable, Sendable {
     /// Whether the action belongs in the audit log. Invalid requests are left out, because they change nothing and
     /// violate no permission. For example, a client that tries to create an existing topic at every start would
     /// otherwise fill the log.
-    var isOfInterest: Bool {
+    var isWorthRecording: Bool {
         switch refusal {
         case nil, .permissionDenied, .unavailable, .internal: true
         default: false
@@ -76,7 +76,7 @@ extension Shard {
         var action = action
         action.refusal = refusal
         let session = sessions[sessionIndex]
-        guard action.isOfInterest,
+        guard action.isWorthRecording,
             session.principal.user.utf8.first != UInt8(ascii: "$")
         else { return }
         turn.emit(.record(action, by: session.principal.user, session.connection))

@@ -53,13 +53,13 @@ extension Shard {
             deliver(ledger.drainMailbox(), &turn)
         }
         let result = result.map(\.withNumberedMessages)
-        switch turn.takePurpose(of: id) {
+        switch turn.removePendingRead(of: id) {
         case nil, .describe, .presence, .cluster, .figures, .followedFigures, .trace: return
         case .group(let key): groups.page(id, key, result, &topics, &turn)
         case .consumer(let consumer): page(id, result, for: consumer, &turn)
         case .consumerRecords:
             directory?.page(result, topics, &turn)
-            finishDirectoryInput(&turn)
+            deliverDirectoryWrites(&turn)
         case .groupRecords: groups.recordsPage(result, &topics, &turn)
         case .history(let connection, let reference, let name, let rowsOnly):
             guard let sessionIndex = sessions.index(of: connection) else { return }
@@ -209,7 +209,7 @@ extension Shard {
         }
         guard let recent = state.recent.after(reading.after) else { return false }
         if monitoring.isTracing { monitoring.watches.trace(recent, fromLogTo: sessionIndex, topic, view, &turn) }
-        for item in recent { deliverFromLog(item, sessionIndex, topic, jump: liveJump(topic), &turn) }
+        for item in recent { deliverFromLog(item, sessionIndex, topic, jump: liveGapReason(topic), &turn) }
         guard let cursor = reader(sessionIndex, topic)?.cursor else { return false }
         goLive(sessionIndex, topic, seen: cursor, after: topics.deliveredThrough, &turn)
         return true
@@ -220,7 +220,7 @@ extension Shard {
     ) {
         edit(sessionIndex, topic) { $0.read = nil }
         switch result {
-        case .failure(let refusal): endFeed(sessionIndex, topic, telling: refusal, &turn)
+        case .failure(let refusal): endFeed(sessionIndex, topic, because: refusal, &turn)
         case .success(let page):
             // The connection is congested, so drop the page. It is read again once the connection has drained.
             guard !sessions[sessionIndex].isCongested else { return }

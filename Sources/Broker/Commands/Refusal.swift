@@ -44,7 +44,7 @@ package enum Refusal: Error, Equatable, Sendable {
     /// address.
     case queryShare(Int)
     /// The connection's queued queries exceed the limit on their number or total size.
-    case queryLine(Int, bytes: Int)
+    case queryQueueLimit(Int, bytes: Int)
     /// The node or the connection has reached its limit of presence entries. The associated value is the limit.
     case presenceLimit(Int)
     /// The user cannot create another group with acknowledgements. The limit applies to the given topic, or to the
@@ -91,7 +91,7 @@ package enum Refusal: Error, Equatable, Sendable {
             "CONNECTION_LIMIT"
         case .queryWrong: "QUERY_ERROR"
         case .tableUnknown: "TABLE_NOT_FOUND"
-        case .queryLimit, .queryShare, .queryLine, .traceLimit: "RATE_LIMIT_EXCEEDED"
+        case .queryLimit, .queryShare, .queryQueueLimit, .traceLimit: "RATE_LIMIT_EXCEEDED"
         case .requestFailed(let failure): failure.code
         case .memberUnknown: "MEMBER_NOT_FOUND"
         case .memberNeeded: "MEMBER_NEEDED"
@@ -134,7 +134,7 @@ package enum Refusal: Error, Equatable, Sendable {
         case .queryShare(let limit):
             "you have \(limit) queries running on this node, the limit per user or anonymous address: "
                 + "cancel one, or wait until one ends"
-        case .queryLine(let limit, let bytes):
+        case .queryQueueLimit(let limit, let bytes):
             "a connection may queue at most \(limit) queries, with \(bytes) bytes of text and parameters: "
                 + "wait for answers first"
         case .presenceLimit(let limit): "the limit of \(limit) presence memberships is reached"
@@ -170,7 +170,7 @@ package enum Refusal: Error, Equatable, Sendable {
 
 extension Refusal {
     /// Whether the client's credentials are missing or not valid.
-    package var isOfAuthentication: Bool {
+    package var isAuthenticationFailure: Bool {
         switch self {
         case .authenticationRequired, .authenticationFailed, .authenticationExpired: true
         default: false

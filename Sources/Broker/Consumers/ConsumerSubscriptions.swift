@@ -106,7 +106,7 @@ struct ConsumerSubscriptions {
 
     mutating func noteFailure(_ refusal: Refusal, of id: ID) { failures[id] = refusal }
 
-    mutating func takeFailure(of id: ID) -> Refusal? { failures.removeValue(forKey: id) }
+    mutating func removeFailure(of id: ID) -> Refusal? { failures.removeValue(forKey: id) }
 }
 
 extension ConsumerSubscription {

@@ -101,7 +101,7 @@ struct DeliveryWindow {
     }
 
     /// Returns the deliveries whose deadline has passed. The caller must requeue or remove them.
-    mutating func takeOverdue(at now: MonotonicTime) -> [PendingDelivery] {
+    mutating func overdueDeliveries(at now: MonotonicTime) -> [PendingDelivery] {
         nextTimeout = deliveries.values.lazy.compactMap(\.deadline).filter { $0 > now }.min() ?? .distantFuture
         return inFlight { $0.deadline! <= now }
     }

@@ -105,7 +105,7 @@ extension Shard {
     }
 
     func redeliverOverdue(_ consumer: Consumer, _ turn: inout Turn) {
-        for delivery in consumer.window.takeOverdue(at: turn.now.monotonic) {
+        for delivery in consumer.window.overdueDeliveries(at: turn.now.monotonic) {
             if let member = delivery.member { consumers.groups[consumer.key]?.unassign(from: member) }
             // Do not requeue a message from a group. The group has the same timeout, and redelivers the message itself.
             if delivery.assignment == nil {

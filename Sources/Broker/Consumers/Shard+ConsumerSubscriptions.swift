@@ -169,7 +169,7 @@ extension Shard {
             case .finishOpening(let opened): finishOpening(consumer, as: opened, &turn)
             case .finishSubscribing(let entries, let reference):
                 let results = entries.map { id, result in
-                    consumer.subscriptions.takeFailure(of: id).map { .failure($0) } ?? result
+                    consumer.subscriptions.removeFailure(of: id).map { .failure($0) } ?? result
                 }
                 save(consumer, then: .reply(.subscribed(results), reference), &turn)
             case .save(let action): save(consumer, then: action, &turn)
@@ -182,7 +182,7 @@ extension Shard {
 
     /// Starts the pending subscriptions of a consumer that is closing, within the work limit for one iteration of the
     /// event loop. This is needed because some clients subscribe and then disconnect without waiting for the reply.
-    func finishStarting(_ consumer: Consumer, _ turn: inout Turn) {
+    func startPendingSubscriptions(_ consumer: Consumer, _ turn: inout Turn) {
         var budget = settings.namesPerTurn
         for step in consumer.steps where budget > 0 {
             if case .awaitAdmission(let id, _) = step { consumer.subscriptions.markStarted(id) }

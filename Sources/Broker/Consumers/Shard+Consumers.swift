@@ -184,7 +184,7 @@ extension Shard {
         because refusal: Refusal? = .unavailable("the consumer was closed, or another connection has opened it"),
         _ turn: inout Turn
     ) {
-        if consumer.client != nil { finishStarting(consumer, &turn) }
+        if consumer.client != nil { startPendingSubscriptions(consumer, &turn) }
         let snapshot = consumer.isOpen && consumer.isDurable ? consumer.snapshot(isFinal: true).snapshot : nil
         turn.send(
             .close(consumer.key, consumer.address, snapshot, expiry: expiry, keepsWill: keepsWill && consumer.isOpen),
@@ -249,7 +249,7 @@ extension Shard {
         case .claim(let key): directory?.retryClaim(key, &turn)
         case .reviews: directory?.reviewsAreDue(&turn)
         }
-        finishDirectoryInput(&turn)
+        deliverDirectoryWrites(&turn)
     }
 
     func route(_ message: DirectoryMessage, _ turn: inout Turn) {
@@ -266,7 +266,7 @@ extension Shard {
         case .saved(let id, let refusal): if let consumer = consumers[id] { saved(consumer, refusal, &turn) }
         case .evicted(let id): if let consumer = consumers[id] { evict(consumer, &turn) }
         }
-        finishDirectoryInput(&turn)
+        deliverDirectoryWrites(&turn)
     }
 
     func route(_ message: ConsumerMessage, _ turn: inout Turn) {
@@ -275,11 +275,11 @@ extension Shard {
             // The answer must include every record that this node has acknowledged.
             deliver(ledger.drainMailbox(), &turn)
             directory?.inquired(key, inquiry, &turn)
-            finishDirectoryInput(&turn)
+            deliverDirectoryWrites(&turn)
         case .answer(let key, let number, let peer, let record, let isTaken):
             deliver(ledger.drainMailbox(), &turn)
             directory?.answered(key, number: number, by: peer, record, isTaken: isTaken, &turn)
-            finishDirectoryInput(&turn)
+            deliverDirectoryWrites(&turn)
         case .admitted(let id, let group):
             guard let consumer = consumers[id], let subscription = consumer.subscriptions[group] else { return }
             consumer.subscriptions.markStarted(subscription.id)
@@ -294,7 +294,7 @@ extension Shard {
         switch message {
         case .inquiry(let key, let inquiry, let peer):
             directory?.inquiryLost(key, number: inquiry.number, to: peer, &turn)
-            finishDirectoryInput(&turn)
+            deliverDirectoryWrites(&turn)
         case .assigned(_, _, let assignment, _, _): returned(assignment, isCompleted: false, &turn)
         // Nothing to do: whoever waits for one of these messages has a timeout.
         case .answer, .admitted, .returned: break
@@ -303,8 +303,8 @@ extension Shard {
 
     /// Delivers the records that the consumer directory has written. This must be done here, because an event loop is
     /// not woken for records that it has written itself.
-    func finishDirectoryInput(_ turn: inout Turn) {
-        guard let writes = directory?.finishInput(&turn) else { return }
+    func deliverDirectoryWrites(_ turn: inout Turn) {
+        guard let writes = directory?.drainWrites(&turn) else { return }
         for (holder, sequence) in writes {
             // No client waits for this entry, so its connection and reference are never read.
             awaitDurability(

@@ -12,7 +12,7 @@ struct GroupDispatcher {
     let generation: UInt32
     /// How far the dispatcher has read. Each message up to this cursor was either enqueued here or left to another
     /// node.
-    var taken: Cursor
+    var readThrough: Cursor
     /// The last local sequence number that the group has read. Used only while it reads from the log.
     var after: UInt64 = 0
     /// Whether the group follows the live stream. If not, it reads the log.
@@ -60,10 +60,10 @@ struct GroupDispatcher {
         let deadline: MonotonicTime
     }
 
-    init(key: GroupKey, generation: UInt32, taken: Cursor, members: LoadBalancer<GroupMember>) {
+    init(key: GroupKey, generation: UInt32, readThrough: Cursor, members: LoadBalancer<GroupMember>) {
         self.key = key
         self.generation = generation
-        self.taken = taken
+        self.readThrough = readThrough
         self.members = members
     }
 
@@ -112,12 +112,12 @@ struct GroupDispatcher {
 
     /// Removes a member. Returns the messages that it had not acknowledged, oldest first.
     mutating func removeMember(_ session: String) -> [(number: UInt64, flight: InFlightMessage)] {
-        var taken: [(number: UInt64, flight: InFlightMessage)] = []
+        var removed: [(number: UInt64, flight: InFlightMessage)] = []
         for number in members[session]?.inFlight.sorted() ?? [] {
-            if let flight = revoke(number, from: session) { taken.append((number, flight)) }
+            if let flight = revoke(number, from: session) { removed.append((number, flight)) }
         }
         members.remove(session)
-        return taken
+        return removed
     }
 
     /// Chooses the member that gets a message; nil if no member has room.
@@ -203,7 +203,7 @@ struct GroupDispatcher {
         fresh.forEach(hold)
         for flight in inFlight.values { hold(flight.work) }
         var settled = lateAcknowledgements
-        for (partition, last) in taken.offsets where isOwned(partition) {
+        for (partition, last) in readThrough.offsets where isOwned(partition) {
             settled.insert(
                 after: floor(partition), through: last, of: partition, without: outstanding[partition]?.sorted() ?? [])
         }

@@ -30,7 +30,7 @@ package struct GroupMemberships {
         /// Whether the subscription is active, so that the member can receive messages.
         var isLive = false
         /// The highest offsets reported to the member so far.
-        var told = Cursor()
+        var reported = Cursor()
     }
 
     package init(settings: ShardSettings, location: ShardLocation) {
@@ -82,7 +82,7 @@ package struct GroupMemberships {
     package mutating func activate(in topic: TopicName, _ connection: ConnectionID, heads: Cursor?) {
         guard !clients[connection]!.groups[topic]!.isLive else { return }
         clients[connection]!.groups[topic]!.isLive = true
-        if let heads { clients[connection]!.groups[topic]!.told = heads }
+        if let heads { clients[connection]!.groups[topic]!.reported = heads }
     }
 
     /// Removes a connection from its group in a topic. Messages that it has not acknowledged go to other members.
@@ -136,19 +136,21 @@ package struct GroupMemberships {
     ///
     /// - Parameter unseen: the offsets that have not been reported to the member yet. After the call, it contains only
     ///   offsets that come after the message.
-    package mutating func takePassed(
+    package mutating func reportPassedOffsets(
         _ unseen: inout Cursor, before offset: UInt64, of partition: Partition, _ connection: ConnectionID,
         in topic: TopicName
     ) -> Cursor {
-        let told = clients[connection]!.groups[topic]!.told[partition]
+        let reported = clients[connection]!.groups[topic]!.reported[partition]
         var passed = unseen.offsets
         unseen = Cursor()
         if let last = passed[partition], last >= offset {
-            passed[partition] = offset - 1 > told ? offset - 1 : nil
+            passed[partition] = offset - 1 > reported ? offset - 1 : nil
             if last > offset { unseen.advance(partition, to: last) }
         }
-        clients[connection]!.groups[topic]!.told.advance(partition, to: offset)
-        for (partition, offset) in passed { clients[connection]!.groups[topic]!.told.advance(partition, to: offset) }
+        clients[connection]!.groups[topic]!.reported.advance(partition, to: offset)
+        for (partition, offset) in passed {
+            clients[connection]!.groups[topic]!.reported.advance(partition, to: offset)
+        }
         return Cursor(passed)
     }
 

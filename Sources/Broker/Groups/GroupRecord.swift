@@ -165,5 +165,5 @@ struct KnownGroup {
     /// When the group last had members, or when its first record arrived.
     var lastUsed: MonotonicTime
     /// The time of the group's newest record. It is the same on all nodes.
-    var spokenOfAt: WallTime
+    var lastRecordTime: WallTime
 }

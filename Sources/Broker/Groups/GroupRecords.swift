@@ -85,14 +85,14 @@ package struct GroupRecords {
             }
             known[key] = KnownGroup(
                 record: record, sequence: item.sequence, isOwn: item.record.origin == origin,
-                mark: known.recordCount, lastUsed: now, spokenOfAt: item.record.time.wall)
+                mark: known.recordCount, lastUsed: now, lastRecordTime: item.record.time.wall)
             return .created
         }
         guard group.record.generation == record.generation else { return .none }
         let before = group.record
         group.record.merge(record)
         group.mark = known.recordCount
-        group.spokenOfAt = max(group.spokenOfAt, item.record.time.wall)
+        group.lastRecordTime = max(group.lastRecordTime, item.record.time.wall)
         known[key] = group
         return .merged(before: before, after: group.record)
     }
@@ -121,7 +121,7 @@ package struct GroupRecords {
     /// Whether a group has expired: it has no members, and its newest record is too old.
     package func isExpired(_ key: GroupKey, hasMembers: Bool, at time: WallTime, _ topics: Topics) -> Bool {
         guard let group = known[key], group.record.user != nil, !hasMembers else { return false }
-        return time.milliseconds - group.spokenOfAt.milliseconds > lifetime(of: group.record, topics).milliseconds
+        return time.milliseconds - group.lastRecordTime.milliseconds > lifetime(of: group.record, topics).milliseconds
     }
 
     /// How long a group is kept if its record is not renewed. The lifetime is shorter for a group that has never
@@ -137,7 +137,7 @@ package struct GroupRecords {
     /// by older versions of Roost have no `user` and never expire.
     func needsRenewal(_ group: KnownGroup, at time: WallTime, _ topics: Topics) -> Bool {
         guard group.record.user != nil else { return false }
-        let age = time.milliseconds - group.spokenOfAt.milliseconds
+        let age = time.milliseconds - group.lastRecordTime.milliseconds
         return age >= lifetime(of: group.record, topics).milliseconds / 2
     }
 

@@ -16,7 +16,7 @@ package struct GroupShares {
     /// The id and current epoch of each live peer.
     private var living: Set<Origin> = []
     /// The origins that counted as alive when partitions were last assigned; nil before the first assignment.
-    package private(set) var settled: Set<Origin>?
+    package private(set) var assignedAmong: Set<Origin>?
     /// For each origin in `settled` that is no longer alive, the time when it disappeared.
     private var wentAt: [Origin: MonotonicTime] = [:]
     /// The origins that have appeared or reappeared since partitions were last assigned. While an origin is alive, this
@@ -53,9 +53,9 @@ package struct GroupShares {
     package func included(_ partition: Partition, of key: GroupKey) -> Bool {
         let origin = partition.origin
         if origin == own { return true }
-        guard key.acknowledges, let settled, !settled.contains(origin) else { return false }
+        guard key.acknowledges, let assignedAmong, !assignedAmong.contains(origin) else { return false }
         let weight = key.weight(of: own.node, for: origin)
-        return settled.allSatisfy { peer in
+        return assignedAmong.allSatisfy { peer in
             (weight, own.node) > (key.weight(of: peer.node, for: origin), peer.node)
         }
     }
@@ -68,17 +68,19 @@ package struct GroupShares {
 
     /// Updates the set of live origins.
     ///
-    /// - Parameter hasOtherNews: whether the call was triggered by another change, such as reachability. If so, and
-    ///   `runs` is unchanged, no assignment is scheduled.
+    /// - Parameter ignoringIfUnchanged: whether to schedule no assignment if `runs` has not changed. Pass true if
+    ///   the call was triggered by another change, such as reachability.
     /// - Returns: when ``reassign(at:)`` is due; nil if nothing changed.
-    package mutating func update(_ runs: Set<Origin>, hasOtherNews: Bool, at now: MonotonicTime) -> MonotonicTime? {
+    package mutating func update(_ runs: Set<Origin>, ignoringIfUnchanged: Bool, at now: MonotonicTime)
+        -> MonotonicTime?
+    {
         let before = living
         living = runs
-        if hasOtherNews, before == living { return nil }
+        if ignoringIfUnchanged, before == living { return nil }
         for run in living { wentAt[run] = nil }
-        let settled = settled ?? []
-        for run in before.subtracting(living) where settled.contains(run) { wentAt[run] = now }
-        returned.formUnion(living.subtracting(settled))
+        let assignedAmong = assignedAmong ?? []
+        for run in before.subtracting(living) where assignedAmong.contains(run) { wentAt[run] = now }
+        returned.formUnion(living.subtracting(assignedAmong))
         if dueAt == .distantFuture { limit = now + timeout }
         let due = min(now + delay, limit)
         dueAt = dueAt == .distantFuture ? due : max(dueAt, due)
@@ -90,15 +92,15 @@ package struct GroupShares {
     /// - Returns: the origins that have reappeared since the last assignment; nil if nothing changed.
     package mutating func reassign(at now: MonotonicTime) -> Set<Origin>? {
         dueAt = .distantFuture
-        let before = settled
-        settled = living.union(justGone(at: now))
+        let before = assignedAmong
+        assignedAmong = living.union(recentlyDeparted(at: now))
         defer { returned = [] }
-        return before != settled || !returned.isEmpty ? returned : nil
+        return before != assignedAmong || !returned.isEmpty ? returned : nil
     }
 
     /// Returns the origins that disappeared less than `delay` ago. They still count as alive in this assignment of
     /// partitions. Also schedules the next assignment for the time when the first of them has been gone for `delay`.
-    private mutating func justGone(at now: MonotonicTime) -> [Origin] {
+    private mutating func recentlyDeparted(at now: MonotonicTime) -> [Origin] {
         wentAt = wentAt.filter { $0.value + delay > now }
         if let first = wentAt.values.min() {
             dueAt = first + delay

@@ -24,13 +24,13 @@ package struct QueueGroups {
     /// The group of each in-flight message, keyed by delivery number.
     private var groupsOfDeliveries: [UInt64: GroupKey] = [:]
     /// Groups that have messages to dispatch or to read in the next round.
-    private var restless: Set<GroupKey> = []
+    private var groupsWithWork: Set<GroupKey> = []
     /// Groups with progress that is not written to `$groups` yet.
     private var changed: Set<GroupKey> = []
     /// Messages that have used up their attempts and are not yet written to the dead-letter topic.
     private var deadLetters: [(key: GroupKey, work: GroupDispatcher.Work)] = []
     /// Acknowledgements to send again, because they did not reach the node that dispatched the message.
-    private var untold: [(id: DeliveryID, session: String)] = []
+    private var acknowledgementsToResend: [(id: DeliveryID, session: String)] = []
     /// When the next round is due. A round does the scheduled work: takeovers, dead letters, progress records and
     /// retries.
     private var dueAt = MonotonicTime.distantFuture
@@ -123,7 +123,7 @@ package struct QueueGroups {
     private mutating func startWithoutRecord(_ key: GroupKey, _ topics: Topics) {
         guard let state = topics[key.topic] else { return }
         dispatchers[key] = GroupDispatcher(
-            key: key, generation: state.definition.generation, taken: state.heads,
+            key: key, generation: state.definition.generation, readThrough: state.heads,
             members: members[key] ?? LoadBalancer(home: location.origin.node))
         dispatchers[key]!.isCaughtUp = true
         keysOfTopics[key.topic].append(key)
@@ -145,7 +145,7 @@ package struct QueueGroups {
     private mutating func drop(_ key: GroupKey, _ topics: inout Topics, _ turn: inout Turn) {
         guard let dispatcher = dispatchers.removeValue(forKey: key) else { return }
         for (number, flight) in dispatcher.inFlight { removeInFlight(number, flight, &turn) }
-        restless.remove(key)
+        groupsWithWork.remove(key)
         changed.remove(key)
         if !dispatcher.isCaughtUp, let topic = topics.index(of: key.topic) { topics.removeReader(of: topic) }
         keysOfTopics[key.topic].remove(key)
@@ -172,9 +172,10 @@ package struct QueueGroups {
 
     private mutating func enqueue(_ item: Sequenced, _ message: Message, of key: GroupKey, _ turn: inout Turn) {
         let partition = item.record.partition(of: message)
-        guard message.generation == dispatchers[key]!.generation, message.offset > dispatchers[key]!.taken[partition]
+        guard message.generation == dispatchers[key]!.generation,
+            message.offset > dispatchers[key]!.readThrough[partition]
         else { return }
-        dispatchers[key]!.taken.advance(partition, to: message.offset)
+        dispatchers[key]!.readThrough.advance(partition, to: message.offset)
         guard shares.includes(partition, of: key) else { return }
         noteProgress(of: key, &turn)
         guard !item.isLost, !item.isSilent || item.isEarlierCopy,
@@ -200,12 +201,12 @@ package struct QueueGroups {
             let topic = topics.index(of: key.topic)
         else { return }
         let state = topics[topic]
-        if dispatcher.after < state.lastSequence, !state.isCovered(by: dispatcher.taken) {
+        if dispatcher.after < state.lastSequence, !state.isCovered(by: dispatcher.readThrough) {
             guard let recent = state.recent.after(dispatcher.after) else {
                 let id = turn.newRead(for: .group(key))
                 dispatchers[key]!.read = id
                 let mode = TopicRead.Mode.following(
-                    cursor: dispatcher.taken, after: dispatcher.after, through: topics.deliveredThrough)
+                    cursor: dispatcher.readThrough, after: dispatcher.after, through: topics.deliveredThrough)
                 return turn.emit(
                     .read(
                         id,
@@ -230,13 +231,13 @@ package struct QueueGroups {
         dispatchers[key]!.read = nil
         guard case .success(let page) = result else {
             // The group reads again in the next round, after `groupRetry` at the latest.
-            restless.insert(key)
+            groupsWithWork.insert(key)
             return wake(at: turn.now.monotonic + settings.groupRetry, &turn)
         }
         for item in page.messages {
             if let message = item.record.message { enqueue(item, message, of: key, &turn) }
         }
-        for (partition, offset) in page.cursor.offsets { dispatchers[key]!.taken.advance(partition, to: offset) }
+        for (partition, offset) in page.cursor.offsets { dispatchers[key]!.readThrough.advance(partition, to: offset) }
         dispatchers[key]!.after = max(dispatchers[key]!.after, page.reached)
         noteProgress(of: key, &turn)
         dispatch(key, &topics, &turn)
@@ -249,7 +250,7 @@ package struct QueueGroups {
         guard dispatchers[key] != nil else { return }
         // Stop dispatching while the backlog of unwritten dead letters is full, so that it cannot keep growing.
         guard deadLetters.count < settings.groupWaiting, !(isPaused && key.acknowledges) else {
-            restless.insert(key)
+            groupsWithWork.insert(key)
             return
         }
         while let work = dispatchers[key]!.next() {
@@ -264,7 +265,7 @@ package struct QueueGroups {
             else {
                 dispatchers[key]!.requeue(work)
                 if let time = dispatchers[key]!.nextWake {
-                    restless.insert(key)
+                    groupsWithWork.insert(key)
                     wake(at: time, &turn)
                 }
                 break
@@ -372,8 +373,9 @@ package struct QueueGroups {
     /// Schedules a retry of an acknowledgement that did not reach the node that dispatched the message. Does nothing if
     /// that node is gone.
     package mutating func resendAcknowledgement(_ id: DeliveryID, from session: String, _ turn: inout Turn) {
-        guard untold.count < settings.groupsUntold, shares.hasSeenLately(id.origin) else { return }
-        untold.append((id, session))
+        guard acknowledgementsToResend.count < settings.groupAcknowledgementRetries, shares.hasSeenLately(id.origin)
+        else { return }
+        acknowledgementsToResend.append((id, session))
         wake(at: turn.now.monotonic + settings.groupRetry, &turn)
     }
 
@@ -395,8 +397,8 @@ package struct QueueGroups {
 
     /// Whether a round is due.
     ///
-    /// The shard then calls ``takeRecordsBeforeTakeover(at:)``, ``takeOver(_:_:)``, ``takeDeadLetters()``,
-    /// ``takeRecords(_:_:)`` and ``endRound(_:_:)``, in this order, and writes what they return.
+    /// The shard then calls ``recordsToWriteBeforeTakeover(at:)``, ``takeOver(_:_:)``, ``drainDeadLetters()``,
+    /// ``recordsToWrite(_:_:)`` and ``endRound(_:_:)``, in this order, and writes what they return.
     package mutating func beginRound(at now: MonotonicTime) -> Bool {
         guard dueAt <= now else { return false }
         dueAt = .distantFuture
@@ -405,8 +407,8 @@ package struct QueueGroups {
 
     /// Dispatches waiting messages and schedules the next round.
     package mutating func endRound(_ topics: inout Topics, _ turn: inout Turn) {
-        let waiting = restless.sorted()
-        restless = []
+        let waiting = groupsWithWork.sorted()
+        groupsWithWork = []
         for key in waiting { dispatch(key, &topics, &turn) }
         var next = min(shares.dueAt, recordsAt)
         if !deadLetters.isEmpty || reader.isStopped {
@@ -418,7 +420,7 @@ package struct QueueGroups {
 
     /// Removes and returns the messages that become dead letters. If one cannot be written, the caller puts it back
     /// with ``keepDeadLetter(_:of:)``.
-    mutating func takeDeadLetters() -> [(key: GroupKey, work: GroupDispatcher.Work)] {
+    mutating func drainDeadLetters() -> [(key: GroupKey, work: GroupDispatcher.Work)] {
         defer { deadLetters = [] }
         return deadLetters
     }
@@ -453,21 +455,23 @@ package struct QueueGroups {
 
     /// Updates the set of live peers. `runs` contains the id and current epoch of each.
     ///
-    /// - Parameter hasOtherNews: whether the call was triggered by another change, such as reachability. If so, `runs`
-    ///   may be unchanged.
-    package mutating func peersChanged(_ runs: Set<Origin>, hasOtherNews: Bool, _ turn: inout Turn) {
-        if let time = shares.update(runs, hasOtherNews: hasOtherNews, at: turn.now.monotonic) { wake(at: time, &turn) }
+    /// - Parameter ignoringIfUnchanged: whether to schedule no assignment if `runs` has not changed. Pass true if
+    ///   the call was triggered by another change, such as reachability.
+    package mutating func peersChanged(_ runs: Set<Origin>, ignoringIfUnchanged: Bool, _ turn: inout Turn) {
+        if let time = shares.update(runs, ignoringIfUnchanged: ignoringIfUnchanged, at: turn.now.monotonic) {
+            wake(at: time, &turn)
+        }
     }
 
     /// Whether this node has decided, at least once since startup, which partitions it dispatches.
-    package var hasSettledShares: Bool { shares.settled != nil }
+    package var hasAssignedPartitions: Bool { shares.assignedAmong != nil }
 
     /// Updates which living nodes are unreachable.
     package mutating func reachChanged(_ nodes: Set<NodeID>, hasRecovered: Bool, _ turn: inout Turn) {
         unreachable = nodes
         guard hasRecovered else { return }
         // Some nodes are reachable again, so their group members can take queued messages.
-        restless.formUnion(dispatchers.keys)
+        groupsWithWork.formUnion(dispatchers.keys)
         wake(at: turn.now.monotonic, &turn)
     }
 
@@ -478,10 +482,10 @@ package struct QueueGroups {
     ///   acknowledge the messages that these origins have dispatched.
     package mutating func takeOver(_ topics: inout Topics, _ turn: inout Turn) -> Set<Origin>? {
         let living = shares.dueAt <= turn.now.monotonic ? rebalance(&topics, &turn) : nil
-        for (id, session) in untold {
+        for (id, session) in acknowledgementsToResend {
             turn.emit(.peerMessage(.deliveryAcknowledged(id, from: session), to: id.origin.node, loop: id.loop))
         }
-        untold = []
+        acknowledgementsToResend = []
         return living
     }
 
@@ -500,14 +504,14 @@ package struct QueueGroups {
             let stale = given[key]!.filter { returned.contains($0.origin) }
             dispatchers[key]!.handOver(given[key]!.subtracting(own).union(stale))
             rewind(key, own.subtracting(given[key]!.subtracting(stale)), &topics)
-            restless.insert(key)
+            groupsWithWork.insert(key)
         }
-        return shares.settled
+        return shares.assignedAmong
     }
 
     private func partitions(of key: GroupKey, _ topics: Topics) -> Set<Partition> {
         guard let dispatcher = dispatchers[key] else { return [] }
-        var found = Set(dispatcher.taken.offsets.keys)
+        var found = Set(dispatcher.readThrough.offsets.keys)
         if let state = topics[key.topic] { found.formUnion(state.heads.offsets.keys) }
         return found
     }
@@ -515,12 +519,12 @@ package struct QueueGroups {
     /// Rewinds to the group's recorded progress in the partitions that this node has just taken over.
     private mutating func rewind(_ key: GroupKey, _ partitions: Set<Partition>, _ topics: inout Topics) {
         guard !partitions.isEmpty, let record = records[key] else { return }
-        var offsets = dispatchers[key]!.taken.offsets
+        var offsets = dispatchers[key]!.readThrough.offsets
         for partition in partitions {
             offsets[partition] = record.floor(of: partition)
             dispatchers[key]!.skipped.removeAll(of: partition)
         }
-        dispatchers[key]!.taken = Cursor(offsets)
+        dispatchers[key]!.readThrough = Cursor(offsets)
         // Discard any pending read, because it started from the old cursor.
         dispatchers[key]!.read = nil
         if dispatchers[key]!.isCaughtUp { fallBehind(key, after: 0, &topics) } else { dispatchers[key]!.after = 0 }
@@ -585,7 +589,7 @@ package struct QueueGroups {
         var skipped = dispatchers[key]!.skipped
         for partition in partitions {
             skipped.insert(
-                after: before.floor(of: partition), through: dispatchers[key]!.taken[partition], of: partition)
+                after: before.floor(of: partition), through: dispatchers[key]!.readThrough[partition], of: partition)
         }
         rewind(key, partitions, &topics)
         dispatchers[key]!.skipped = skipped
@@ -597,10 +601,10 @@ package struct QueueGroups {
             topics[key.topic]?.definition.generation == record.generation
         else { return }
         // The group skips partitions that other nodes dispatch. It reads the partitions of this node from the log.
-        var taken = record.start
-        for (partition, offset) in record.done.offsets { taken.advance(partition, to: offset) }
+        var readThrough = record.start
+        for (partition, offset) in record.done.offsets { readThrough.advance(partition, to: offset) }
         dispatchers[key] = GroupDispatcher(
-            key: key, generation: record.generation, taken: taken,
+            key: key, generation: record.generation, readThrough: readThrough,
             members: members[key] ?? LoadBalancer(home: location.origin.node))
         keysOfTopics[key.topic].append(key)
         if let time = records.scheduleRenewals(at: turn.now.monotonic) { wake(at: time, &turn) }
@@ -612,7 +616,7 @@ package struct QueueGroups {
     /// Returns the records to write now. If the caller cannot write them, it must call ``recordsNotWritten(_:)``.
     ///
     /// Also continues to read `$groups` if a read has failed.
-    mutating func takeRecords(_ topics: inout Topics, _ turn: inout Turn) -> [GroupRecord] {
+    mutating func recordsToWrite(_ topics: inout Topics, _ turn: inout Turn) -> [GroupRecord] {
         let now = turn.now.monotonic
         if records.startScheduledRenewals(at: now), !dispatchers.isEmpty, let next = records.scheduleRenewals(at: now) {
             wake(at: next, &turn)
@@ -629,7 +633,7 @@ package struct QueueGroups {
 
     /// Returns the records to write before ``takeOver(_:_:)``. `takeOver` discards the progress of each partition that
     /// it releases, so the progress must be saved first.
-    mutating func takeRecordsBeforeTakeover(at now: MonotonicTime) -> [GroupRecord] {
+    mutating func recordsToWriteBeforeTakeover(at now: MonotonicTime) -> [GroupRecord] {
         shares.dueAt <= now ? changedRecords() : []
     }
 

@@ -6,7 +6,7 @@ import Model
 
 extension Shard {
     func writeDeadLetters(_ turn: inout Turn) {
-        for (key, work) in groups.takeDeadLetters() where groups.contains(key) {
+        for (key, work) in groups.drainDeadLetters() where groups.contains(key) {
             guard let name = deadLetterTopic(of: key.topic, &turn),
                 let message = work.item.record.message
             else {

@@ -38,10 +38,10 @@ extension Shard {
     /// Does the scheduled work of the queue groups.
     func groupsAreDue(_ turn: inout Turn) {
         guard groups.beginRound(at: turn.now.monotonic) else { return }
-        writeProgress(groups.takeRecordsBeforeTakeover(at: turn.now.monotonic), &turn)
+        writeProgress(groups.recordsToWriteBeforeTakeover(at: turn.now.monotonic), &turn)
         if let living = groups.takeOver(&topics, &turn) { memberships.forgetDeliveries(ofRunsExcept: living) }
         writeDeadLetters(&turn)
-        writeProgress(groups.takeRecords(&topics, &turn), &turn)
+        writeProgress(groups.recordsToWrite(&topics, &turn), &turn)
         deliver(ledger.drainMailbox(), &turn)
         groups.endRound(&topics, &turn)
     }
@@ -166,11 +166,11 @@ extension Shard {
         if work.key.acknowledges {
             number = memberships.add(work, &turn)
         } else {
-            let settled = PeerMessage.deliveryAcknowledged(work.id, from: work.session)
-            turn.emit(.peerMessage(settled, to: work.id.origin.node, loop: work.id.loop))
+            let acknowledgement = PeerMessage.deliveryAcknowledged(work.id, from: work.session)
+            turn.emit(.peerMessage(acknowledgement, to: work.id.origin.node, loop: work.id.loop))
         }
         if sessions[sessionIndex].feeds[topic] != nil {
-            let passed = memberships.takePassed(
+            let passed = memberships.reportPassedOffsets(
                 &sessions[sessionIndex].feeds[topic]!.unseen, before: message.offset,
                 of: work.item.record.partition(of: message), connection, in: name)
             if !passed.offsets.isEmpty { turn.emit(.notify(connection, .cursor(name, passed))) }

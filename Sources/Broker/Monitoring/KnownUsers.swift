@@ -44,7 +44,7 @@ struct KnownUsers {
 
     /// Returns the origins that have not been sent this version of the loop's user list, sorted. Also records that they
     /// now have this version.
-    mutating func takeOutdated(_ runs: Set<Origin>, version: UInt64) -> [Origin] {
+    mutating func markUpToDate(_ runs: Set<Origin>, version: UInt64) -> [Origin] {
         let outdated = runs.filter { sent[$0] != version }.sorted { $0.node < $1.node }
         if sent.count > runs.count { sent = sent.filter { runs.contains($0.key) } }
         for run in outdated { sent[run] = version }

@@ -29,11 +29,11 @@ struct ReceiptChecks {
     struct Check {
         let trace: TraceID
         var event: TraceEvent
-        let begin: MonotonicTime
+        let startTime: MonotonicTime
         /// Whether this check must finish before the trace is reported as ready.
         var isAwaited = false
         /// Whether the client has already been reported as not reading.
-        var isToldLate = false
+        var wasReportedLate = false
     }
 
     private struct Client {
@@ -51,7 +51,7 @@ struct ReceiptChecks {
     mutating func append(_ check: Check, of connection: ConnectionID) -> Bool {
         guard count < Self.limit else { return false }
         count += 1
-        clients[connection, default: Client(due: check.begin + Self.timeout)].checks.append(check)
+        clients[connection, default: Client(due: check.startTime + Self.timeout)].checks.append(check)
         return true
     }
 
@@ -67,7 +67,7 @@ struct ReceiptChecks {
     var nextDue: MonotonicTime { clients.values.map(\.due).min() ?? .distantFuture }
 
     /// Returns the connections whose clients have not answered in time.
-    mutating func takeDue(at now: MonotonicTime) -> [ConnectionID] {
+    mutating func connectionsToMeasure(at now: MonotonicTime) -> [ConnectionID] {
         let due = clients.filter { $0.value.due <= now }.keys.sorted()
         for connection in due { clients[connection]?.due = now + Self.timeout }
         return due
@@ -86,13 +86,13 @@ struct ReceiptChecks {
 
     /// Returns a client's overdue checks. Each check is returned only once. It stays pending, so a late pong can still
     /// confirm it.
-    mutating func takeLate(_ connection: ConnectionID, at now: MonotonicTime) -> [Check] {
+    mutating func markLate(_ connection: ConnectionID, at now: MonotonicTime) -> [Check] {
         var late: [Check] = []
         for index in clients[connection]?.checks.indices ?? 0..<0 {
             let check = clients[connection]!.checks[index]
-            guard !check.isToldLate, now - check.begin >= Self.timeout else { continue }
+            guard !check.wasReportedLate, now - check.startTime >= Self.timeout else { continue }
             late.append(check)
-            clients[connection]!.checks[index].isToldLate = true
+            clients[connection]!.checks[index].wasReportedLate = true
             clients[connection]!.checks[index].isAwaited = false
         }
         return late

@@ -26,7 +26,7 @@ extension Shard {
     ) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        switch turn.takePurpose(of: id) {
+        switch turn.removePendingRead(of: id) {
         case .cluster(let connection, let reference):
             answerWithReport(result, connection, reference, &turn) { .cluster($0.cluster) }
         case .figures(let connection, let reference):

@@ -52,7 +52,7 @@ struct Trace {
     struct Journey {
         let message: Stamp
         let topic: TopicName
-        let begin: MonotonicTime
+        let startTime: MonotonicTime
         fileprivate(set) var reached: Set<NodeID>
         fileprivate var isDone = false
     }
@@ -65,7 +65,7 @@ struct Trace {
         }
         if messages.count == Self.messageLimit, messages[0].isDone { messages.removeFirst() }
         guard messages.count < Self.messageLimit else { return true }
-        messages.append(Journey(message: message, topic: topic, begin: now, reached: [node]))
+        messages.append(Journey(message: message, topic: topic, startTime: now, reached: [node]))
         return true
     }
 
@@ -88,7 +88,7 @@ struct Trace {
     }
 
     /// Removes and returns the subscribers of a node that cannot be reached any more, sorted.
-    mutating func takeClients(of node: NodeID) -> [TraceEvent.Client] {
+    mutating func removeClients(of node: NodeID) -> [TraceEvent.Client] {
         (clients.removeValue(forKey: node) ?? [:]).sorted {
             ($0.key.loop, $0.key.connection) < ($1.key.loop, $1.key.connection)
         }
@@ -96,10 +96,10 @@ struct Trace {
     }
 
     /// Returns messages that should have reached all nodes by now. Each message is returned only once.
-    mutating func takeDue(at now: MonotonicTime) -> [Journey] {
+    mutating func newlyOverdueMessages(at now: MonotonicTime) -> [Journey] {
         var due: [Journey] = []
-        for index in messages.indices where !messages[index].isDone && now - messages[index].begin >= Self.arrivalLimit
-        {
+        for index in messages.indices
+        where !messages[index].isDone && now - messages[index].startTime >= Self.arrivalLimit {
             messages[index].isDone = true
             due.append(messages[index])
         }

@@ -136,10 +136,10 @@ package struct TraceSubject: Equatable, Sendable {
     func includes(_ topic: TopicName) -> Bool { self.topic?.matches(topic) ?? true }
 
     /// Whether the trace shows who published a message and which nodes it reaches.
-    func tellsOrigin(of publisher: String) -> Bool { topic != nil || publisher == user }
+    func showsOrigin(of publisher: String) -> Bool { topic != nil || publisher == user }
 
     /// Whether the trace shows the outcome for all subscribers, and not only for the traced user.
-    func tellsEverybody(of publisher: String) -> Bool { user == nil || topic == nil && publisher == user }
+    func showsAllSubscribers(of publisher: String) -> Bool { user == nil || topic == nil && publisher == user }
 }
 
 /// Identifies a trace. The event loop to which the operator is connected assigns the number.

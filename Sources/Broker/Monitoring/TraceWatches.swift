@@ -28,14 +28,14 @@ struct TraceWatches {
         let id: TraceID
         let subject: TraceSubject
         /// When the trace began. Earlier messages are not traced, although clients may still receive them from the log.
-        let begin: WallTime
+        let startTime: WallTime
         var end: MonotonicTime
         var pace: TokenBucket
         /// The number of messages that were not reported since the last report.
         var leftOut: UInt64 = 0
 
         init(_ order: TraceOrder, at now: Now) {
-            (id, subject, begin) = (order.id, order.subject, now.wall)
+            (id, subject, startTime) = (order.id, order.subject, now.wall)
             end = now.monotonic + TraceWatches.orderLimit
             pace = TokenBucket(burst: Self.burst, perSecond: Self.rate, at: now.monotonic)
         }
@@ -110,7 +110,7 @@ struct TraceWatches {
         if location.loop == 0 { events += formerUsers(for: subject, loop.peers, at: now) }
         var known: [TraceEvent] = []
         for event in events {
-            let check = ReceiptChecks.Check(trace: order.id, event: event, begin: now.monotonic, isAwaited: true)
+            let check = ReceiptChecks.Check(trace: order.id, event: event, startTime: now.monotonic, isAwaited: true)
             guard event.kind == .subscriber, event.outcome.map(Self.dependsOnReading) == true,
                 let connection = event.client?.location?.connection, receipts.append(check, of: connection)
             else {
@@ -191,7 +191,7 @@ struct TraceWatches {
 
     /// Tells the other nodes who is connected to this event loop, if that has changed.
     mutating func shareUsers(_ sessions: Sessions, with peers: Peers, _ turn: inout Turn) {
-        let outdated = users.takeOutdated(peers.runs, version: sessions.usersVersion)
+        let outdated = users.markUpToDate(peers.runs, version: sessions.usersVersion)
         guard !outdated.isEmpty else { return }
         let (names, count) = sessions.users
         let list = UserList(origin: location.origin, loop: location.loop, names: names, count: count)
@@ -213,7 +213,9 @@ struct TraceWatches {
             receipts.notePing(number, to: connection)
             turn.emit(.ping(connection, number))
         }
-        for connection in receipts.takeDue(at: turn.now.monotonic) { turn.emit(.measureOutput(connection)) }
+        for connection in receipts.connectionsToMeasure(at: turn.now.monotonic) {
+            turn.emit(.measureOutput(connection))
+        }
         turn.schedule(.receipts, at: receipts.nextDue)
     }
 
@@ -249,7 +251,7 @@ struct TraceWatches {
                 return event
             }
         }
-        reportChecks(receipts.takeLate(connection, at: turn.now.monotonic), &turn) { check in
+        reportChecks(receipts.markLate(connection, at: turn.now.monotonic), &turn) { check in
             var event = check.event
             let words =
                 state.answersPings
@@ -290,7 +292,7 @@ struct TraceWatches {
         let before = receipts.count
         for event in events where event.kind == .delivery && event.outcome.map(Self.dependsOnReading) == true {
             guard let connection = event.client?.location?.connection else { continue }
-            let check = ReceiptChecks.Check(trace: watches[index].id, event: event, begin: turn.now.monotonic)
+            let check = ReceiptChecks.Check(trace: watches[index].id, event: event, startTime: turn.now.monotonic)
             _ = receipts.append(check, of: connection)
         }
         // The ping must follow the message, which is written only at the end of this iteration of the event loop.
@@ -318,7 +320,7 @@ struct TraceWatches {
             let client = loop.client(sessionIndex)
             for index in watches.indices {
                 let subject = watches[index].subject
-                guard subject.includes(entry.topic), subject.tellsOrigin(of: client.user),
+                guard subject.includes(entry.topic), subject.showsOrigin(of: client.user),
                     admitsMessage(index, at: turn.now.monotonic)
                 else { continue }
                 var event = location.event(.published, at: turn.now.wall, entry.topic, client)
@@ -348,8 +350,8 @@ struct TraceWatches {
         for index in watches.indices {
             let subject = watches[index].subject
             guard subject.includes(message.topic) else { continue }
-            let tellsOrigin = subject.tellsOrigin(of: message.publisher) && location.loop == 0
-            let isForAll = subject.tellsEverybody(of: message.publisher)
+            let showsOrigin = subject.showsOrigin(of: message.publisher) && location.loop == 0
+            let isForAll = subject.showsAllSubscribers(of: message.publisher)
             let storage =
                 isForAll
                 ? loop.subscribers(of: message.topic)
@@ -366,7 +368,7 @@ struct TraceWatches {
                         .delivery, at: turn.now.wall, message.topic, loop.client(sessionIndex), outcome, reason))
             }
             if isForAll { events += loop.more(than: storage.count, message.topic, nil, at: turn.now) }
-            if tellsOrigin {
+            if showsOrigin {
                 let publisher = TraceEvent.Client(user: message.publisher, session: message.source)
                 events.insert(location.event(.arrived, at: turn.now.wall, message.topic, publisher), at: 0)
             }
@@ -390,7 +392,7 @@ struct TraceWatches {
             let watch = watches[index]
             guard watch.subject.includes(name), watch.subject.user.map({ $0 == client.user }) ?? true else { continue }
             var events: [TraceEvent] = []
-            for item in items where item.record.time.wall >= watch.begin {
+            for item in items where item.record.time.wall >= watch.startTime {
                 guard let message = item.record.message, admitsMessage(index, at: turn.now.monotonic) else {
                     continue
                 }

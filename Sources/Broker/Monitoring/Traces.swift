@@ -146,7 +146,7 @@ package struct Traces {
     /// Reports the subscribers of a node that can no longer be reached.
     private func cutOff(_ id: NodeID, _ trace: inout Trace, _ loop: LoopView, at now: Now) -> [TraceEvent] {
         let (name, trouble, _) = trace.members[id] ?? (id.description, nil, 0)
-        return trace.takeClients(of: id).map { client in
+        return trace.removeClients(of: id).map { client in
             var event = TraceEvent(
                 .subscriber, at: loop.peers.lostSince[id] ?? now.wall, node: name,
                 topic: trace.command.subject.topic?.exact)
@@ -158,7 +158,7 @@ package struct Traces {
 
     /// Reports messages that have not arrived at a node in time.
     private func reportMissing(_ trace: inout Trace, _ loop: LoopView, at now: Now) {
-        for journey in trace.takeDue(at: now.monotonic) {
+        for journey in trace.newlyOverdueMessages(at: now.monotonic) {
             guard loop.isOnDisk(journey.topic) else { continue }
             for (id, member) in trace.members.sorted(by: { $0.key < $1.key }) where !journey.reached.contains(id) {
                 trace.append([missing(journey.message, journey.topic, at: member, now)])

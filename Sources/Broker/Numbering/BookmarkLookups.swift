@@ -40,7 +40,7 @@ struct BookmarkLookups {
         lookup.unanswered = lookup.unanswered.map { $0 - 1 } ?? peers.count
         lookups[id.number] = lookup
         if lookup.cursor?.messageCount == lookup.bookmark.number || lookup.unanswered == 0 {
-            return finish(id.number, &turn)
+            return remove(id.number, &turn)
         }
         if isFirst {
             ask(peers, id, lookup, &turn)
@@ -50,7 +50,7 @@ struct BookmarkLookups {
     }
 
     /// Removes and returns a lookup.
-    mutating func finish(_ number: UInt64, _ turn: inout Turn) -> Lookup? {
+    mutating func remove(_ number: UInt64, _ turn: inout Turn) -> Lookup? {
         turn.cancel(.bookmarkLookup(number))
         return lookups.removeValue(forKey: number)
     }

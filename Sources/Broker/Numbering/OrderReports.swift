@@ -16,7 +16,7 @@ struct OrderReports {
     static let renewalInterval = Duration.seconds(300)
 
     /// Starts a report with the topic's current offsets, unless one is waiting to be sent.
-    mutating func begin(_ topic: TopicState, _ turn: inout Turn) {
+    mutating func startReport(_ topic: TopicState, _ turn: inout Turn) {
         guard unsent[topic.name]?.generation != topic.definition.generation else { return }
         if unsent.isEmpty { turn.schedule(.orderReports, at: lastSent + Self.pause) }
         if reported.isEmpty { turn.schedule(.orderRenewal, at: turn.now.monotonic + Self.renewalInterval) }
@@ -26,7 +26,7 @@ struct OrderReports {
 
     /// Records a message. Call this before the topic's latest offsets (`heads`) are advanced to include the message.
     mutating func append(_ partition: Partition, _ offset: UInt64, to topic: TopicState, _ turn: inout Turn) {
-        begin(topic, &turn)
+        startReport(topic, &turn)
         unsent[topic.name]?.order.append(partition, through: offset)
     }
 
@@ -44,7 +44,7 @@ struct OrderReports {
     ) {
         for name in Array(renewals.prefix(limit)) {
             renewals.remove(name)
-            if let topic = topics[name], topic.isNumbered, topic.followerCount > 0 { begin(topic, &turn) }
+            if let topic = topics[name], topic.isNumbered, topic.followerCount > 0 { startReport(topic, &turn) }
         }
         for (name, report) in unsent.sorted(by: { $0.key < $1.key }) {
             let issuer = Partition(origin: location.origin, generation: report.generation)

@@ -20,7 +20,7 @@ extension Shard {
             return turn.refuse(.notSupported(reason), connection, reference)
         }
         topics[topic].isNumbered = true
-        if topics[topic].followerCount > 0 { numbering.reports.begin(topics[topic], &turn) }
+        if topics[topic].followerCount > 0 { numbering.reports.startReport(topics[topic], &turn) }
         let start: NumberedRead.Start
         switch history.start {
         case .local(let local): start = local
@@ -80,7 +80,7 @@ extension Shard {
         numbering.reports.send(to: peers.reachable, from: location, topics, renewing: settings.topicsPerTurn, &turn)
     }
 
-    func receive(_ message: NumberingMessage, _ turn: inout Turn) {
+    func route(_ message: NumberingMessage, _ turn: inout Turn) {
         switch message {
         case .order(let topic, let issuer, let loop, let order):
             numbering.peerOrders.append(order, of: topic, from: issuer, loop: loop, at: turn.now.monotonic)

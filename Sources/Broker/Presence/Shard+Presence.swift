@@ -89,7 +89,7 @@ extension Shard {
     ) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        guard case .presence(let connection, let reference, let name) = turn.takePurpose(of: id),
+        guard case .presence(let connection, let reference, let name) = turn.removePendingRead(of: id),
             let sessionIndex = sessions.index(of: connection)
         else { return }
         sessions[sessionIndex].completeDeferredReply()

@@ -30,7 +30,7 @@ package struct RunningQueries {
         guard waiting.count < settings.waitingQueriesPerConnection,
             waiting.isEmpty || bytes <= settings.waitingQueryBytesPerConnection
         else {
-            throw .queryLine(settings.waitingQueriesPerConnection, bytes: settings.waitingQueryBytesPerConnection)
+            throw .queryQueueLimit(settings.waitingQueriesPerConnection, bytes: settings.waitingQueryBytesPerConnection)
         }
         clients[connection, default: Client()].waiting.append((reference, query))
     }

@@ -81,16 +81,16 @@ struct SQLScanner {
                 position += 1
                 try quoted(.literal, closing: UInt8(ascii: "'"))
             } else {
-                run(.word) { Self.isInWord($0) }
+                scanToken(.word) { Self.isInWord($0) }
             }
-        case UInt8(ascii: "?"): run(.parameter) { Self.isDigit($0) }
-        case UInt8(ascii: ":"), UInt8(ascii: "@"), UInt8(ascii: "$"): run(.parameter) { Self.isInWord($0) }
+        case UInt8(ascii: "?"): scanToken(.parameter) { Self.isDigit($0) }
+        case UInt8(ascii: ":"), UInt8(ascii: "@"), UInt8(ascii: "$"): scanToken(.parameter) { Self.isInWord($0) }
         case UInt8(ascii: "."):
             // After an identifier, a dot introduces a field, even if the field's name starts with a digit.
             let followsName = tokens.last.map { $0.kind == .word || $0.kind == .quoted } ?? false
             if let next = byte(1), Self.isDigit(next), !followsName { number() } else { sign(first) }
         case _ where Self.isDigit(first): number()
-        case _ where Self.isInWord(first): run(.word) { Self.isInWord($0) }
+        case _ where Self.isInWord(first): scanToken(.word) { Self.isInWord($0) }
         default: sign(first)
         }
         return true
@@ -101,7 +101,7 @@ struct SQLScanner {
         position += 1
     }
 
-    private mutating func run(_ kind: SQLToken.Kind, while isPart: (UInt8) -> Bool) {
+    private mutating func scanToken(_ kind: SQLToken.Kind, while isPart: (UInt8) -> Bool) {
         let start = position
         position += 1
         while let next = byte(), isPart(next) { position += 1 }

@@ -76,11 +76,11 @@ extension Shard {
         // While the query ran, a topic may have been deleted, or the session may have lost the permission to read it.
         if let gone = running.topics.first(where: { !isReadable($0, sessionIndex) }) {
             turn.emit(.cancelQuery(id))
-            finishQuery(id, sessionIndex, &turn) { .refused(.tableUnknown(gone.name.text)) }
+            sendLastReply(id, sessionIndex, &turn) { .refused(.tableUnknown(gone.name.text)) }
             return
         }
         if chunk.end != nil {
-            return finishQuery(id, sessionIndex, &turn) { .rows(chunk) }
+            return sendLastReply(id, sessionIndex, &turn) { .rows(chunk) }
         }
         turn.answer(.rows(chunk), running.connection, running.reference)
         queries.answered(id, chunk: chunk.number, isCongested: sessions[sessionIndex].isCongested, &turn)
@@ -99,11 +99,11 @@ extension Shard {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         guard let running = queries[id], let sessionIndex = sessions.index(of: running.connection) else { return }
-        finishQuery(id, sessionIndex, &turn) { .refused(refusal) }
+        sendLastReply(id, sessionIndex, &turn) { .refused(refusal) }
     }
 
     /// Sends the last reply of a query, and starts the next queued query.
-    private func finishQuery(
+    private func sendLastReply(
         _ id: QueryID, _ sessionIndex: SessionIndex, _ turn: inout Turn,
         reply: () -> Reply
     ) {
@@ -130,7 +130,7 @@ extension Shard {
         for query in queries.running(id, of: connection) {
             turn.emit(.cancelQuery(query))
             let number = queries[query]!.chunks
-            finishQuery(query, sessionIndex, &turn) { .rows(.cancelled(number: number)) }
+            sendLastReply(query, sessionIndex, &turn) { .rows(.cancelled(number: number)) }
             count += 1
         }
         turn.answer(.queriesCancelled(count), connection, reference)

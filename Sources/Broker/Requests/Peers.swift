@@ -20,7 +20,7 @@ package struct Peers {
         let recovered: [NodeID]
         let hasEndedRuns: Bool
 
-        var isOfReach: Bool { !lost.isEmpty || !recovered.isEmpty }
+        var affectsReachability: Bool { !lost.isEmpty || !recovered.isEmpty }
     }
 
     /// The other nodes that are alive and reachable, sorted.

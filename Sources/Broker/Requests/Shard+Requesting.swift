@@ -46,7 +46,7 @@ extension Shard {
 
     /// Handles the timeouts that expire at this time.
     func expire(at time: MonotonicTime, _ turn: inout Turn) {
-        for item in turn.takeExpired(at: time) {
+        for item in turn.removeExpired(at: time) {
             switch item {
             case .request(let number): requests.expired(number, &sessions, &turn)
             case .openRequest(let connection, let number): requests.openExpired(number, of: connection)
@@ -88,8 +88,8 @@ extension Shard {
             memberships.recall(id, from: connection, &turn)
         case .directory(let message): route(message, &turn)
         case .consumer(let message): route(message, &turn)
-        case .numbering(let message): receive(message, &turn)
-        case .instruction(let instruction): receive(instruction, &turn)
+        case .numbering(let message): route(message, &turn)
+        case .instruction(let instruction): carryOut(instruction, &turn)
         case .census(let id): answerCensus(id, &turn)
         case .counted(let report): monitoring.censusReported(report, &sessions, &turn)
         case .webhooksDone: break  // The front sends webhooks.

@@ -10,7 +10,7 @@ package struct Session {
     let dialect: String
     var address: AddressKey = 0
     /// Whether the client was warned that its token will expire soon.
-    var isToldOfExpiry = false
+    var wasWarnedOfExpiry = false
     var subscriptions = SmallDictionary<TopicFilter, Subscription>()
     /// The subscriptions whose filters have a wildcard.
     var wildcards = SessionWildcards()

@@ -192,14 +192,14 @@ extension Shard {
         // The topic may have been deleted since the check began, and another topic may have reused its index.
         guard sessions[ifOpen: sessionIndex]?.feeds[topic] != nil, let refusal = followRefusal(sessionIndex, topic)
         else { return }
-        endFeed(sessionIndex, topic, telling: refusal, &turn)
+        endFeed(sessionIndex, topic, because: refusal, &turn)
     }
 
     /// Schedules the warning before the session's token expires. Replaces the warning for an earlier token.
     private func scheduleExpiry(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
-        let wasWarned = sessions[sessionIndex].isToldOfExpiry
-        sessions[sessionIndex].isToldOfExpiry = false
+        let wasWarned = sessions[sessionIndex].wasWarnedOfExpiry
+        sessions[sessionIndex].wasWarnedOfExpiry = false
         guard let expiry = sessions[sessionIndex].principal.expiry else { return turn.cancel(.token(connection)) }
         let warning = expiry - settings.expiryWarning
         // A client may answer each warning with another short-lived token. Delay the next warning to avoid a tight
@@ -216,8 +216,8 @@ extension Shard {
         guard expiry > turn.now.wall else {
             return turn.emit(.close(connection, code: 1008, reason: "AUTH_EXPIRED: the token has expired"))
         }
-        if !sessions[sessionIndex].isToldOfExpiry { turn.emit(.notify(connection, .tokenExpiring(expiry))) }
-        sessions[sessionIndex].isToldOfExpiry = true
+        if !sessions[sessionIndex].wasWarnedOfExpiry { turn.emit(.notify(connection, .tokenExpiring(expiry))) }
+        sessions[sessionIndex].wasWarnedOfExpiry = true
         turn.schedule(.token(connection), at: turn.now.monotonic + (expiry - turn.now.wall))
     }
 }

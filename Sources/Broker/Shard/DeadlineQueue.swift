@@ -38,7 +38,7 @@ struct DeadlineQueue<Element: Hashable> {
     ///
     /// Elements scheduled while the caller processes the result are left for the next call, even if they are already
     /// due. This guarantees that the caller's loop ends.
-    mutating func takeDue(at now: MonotonicTime) -> [Element] {
+    mutating func removeDue(at now: MonotonicTime) -> [Element] {
         var due: [Element] = []
         while let first = heap.first, first.time <= now {
             heapIndexes[first.element] = nil

@@ -53,7 +53,7 @@ package struct Latencies: Equatable, Sendable {
     private struct Pending: Equatable {
         let latency: Latency
         /// The start time, in nanoseconds. Deliveries use the wall clock, and acknowledgements use the monotonic clock.
-        let begin: Int64
+        let startTime: Int64
         var count: UInt64
     }
 
@@ -67,29 +67,29 @@ package struct Latencies: Equatable, Sendable {
     /// Starts to measure the delivery of a message to `count` subscribers.
     package mutating func noteDelivery(of record: Record, isOwn: Bool, to count: UInt64) {
         guard count > 0 else { return }
-        let begin = record.time.wall.milliseconds.multipliedWithSaturation(by: 1_000_000)
-        note(isOwn ? .ownDelivery : .peerDelivery, begin, count)
+        let startTime = record.time.wall.milliseconds.multipliedWithSaturation(by: 1_000_000)
+        note(isOwn ? .ownDelivery : .peerDelivery, startTime, count)
     }
 
     /// Starts to measure the acknowledgement of a publish that arrived at `begin`.
-    package mutating func noteAcknowledgement(_ level: Acknowledgement, since begin: MonotonicTime) {
+    package mutating func noteAcknowledgement(_ level: Acknowledgement, since startTime: MonotonicTime) {
         switch level {
         case .none: break
-        case .accepted: note(.accepted, begin.nanoseconds, 1)
-        case .stored: note(.stored, begin.nanoseconds, 1)
-        case .replicated: note(.replicated, begin.nanoseconds, 1)
+        case .accepted: note(.accepted, startTime.nanoseconds, 1)
+        case .stored: note(.stored, startTime.nanoseconds, 1)
+        case .replicated: note(.replicated, startTime.nanoseconds, 1)
         }
     }
 
-    private mutating func note(_ latency: Latency, _ begin: Int64, _ count: UInt64) {
+    private mutating func note(_ latency: Latency, _ startTime: Int64, _ count: UInt64) {
         // Deliveries and acknowledgements of a batch alternate, so a matching entry is one of the last two.
-        for index in pending.indices.suffix(2) where pending[index].latency == latency && pending[index].begin == begin
-        {
+        for index in pending.indices.suffix(2)
+        where pending[index].latency == latency && pending[index].startTime == startTime {
             pending[index].count += count
             return
         }
         if pending.count < Self.pendingLimit {
-            pending.append(Pending(latency: latency, begin: begin, count: count))
+            pending.append(Pending(latency: latency, startTime: startTime, count: count))
         } else if let index = pending.lastIndex(where: { $0.latency == latency }) {
             pending[index].count += count
         }
@@ -100,7 +100,7 @@ package struct Latencies: Equatable, Sendable {
         let wall = now.wall.milliseconds.multipliedWithSaturation(by: 1_000_000)
         for each in pending {
             let end = each.latency == .ownDelivery || each.latency == .peerDelivery ? wall : now.monotonic.nanoseconds
-            let duration = Duration.nanoseconds(end.subtractingWithSaturation(each.begin))
+            let duration = Duration.nanoseconds(end.subtractingWithSaturation(each.startTime))
             histograms[each.latency.rawValue].add(duration, count: each.count)
         }
         pending.removeAll(keepingCapacity: true)

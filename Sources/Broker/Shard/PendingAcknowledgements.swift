@@ -16,7 +16,7 @@ package struct PendingAcknowledgements {
         package let reference: RequestReference
         let content: Content
         /// When the reply was deferred.
-        let begin: MonotonicTime
+        let startTime: MonotonicTime
         let deadline: MonotonicTime
     }
 
@@ -53,7 +53,7 @@ package struct PendingAcknowledgements {
         precondition(level.waits, "only stored and replicated are waited for")
         let entry = Entry(
             sequence: sequence, connection: connection, reference: reference, content: content,
-            begin: turn.now.monotonic, deadline: turn.now.monotonic + limit)
+            startTime: turn.now.monotonic, deadline: turn.now.monotonic + limit)
         if sequence <= (level == .stored ? stored.through : replicated.through) { return entry }
         if level == .stored { stored.append(entry) } else { replicated.append(entry) }
         scheduleDeadline(&turn)
@@ -72,7 +72,7 @@ package struct PendingAcknowledgements {
     package mutating func replicated(through sequence: UInt64) -> [Entry] { replicated.advance(to: sequence) }
 
     /// Removes and returns the replies whose timeout has expired.
-    package mutating func takeExpired(_ turn: inout Turn) -> (stored: [Entry], replicated: [Entry]) {
+    package mutating func removeExpired(_ turn: inout Turn) -> (stored: [Entry], replicated: [Entry]) {
         isDeadlineScheduled = false
         let expired = (stored.expire(at: turn.now.monotonic), replicated.expire(at: turn.now.monotonic))
         scheduleDeadline(&turn)

@@ -166,7 +166,7 @@ extension Shard {
     /// they are skipped without a report, because they belong to row versions that were replaced before they reached
     /// this node.
     private func handleMissingOffsets(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
-        guard liveJump(topic) == nil else { return reportLiveGap(gap, topic, &turn) }
+        guard liveGapReason(topic) == nil else { return reportLiveGap(gap, topic, &turn) }
         if topics[topic].list != nil { topics[topic].silent.advance(gap.partition, to: gap.to) }
         for connection in topics[topic].selective {
             guard let sessionIndex = sessions.index(of: connection),
@@ -178,7 +178,7 @@ extension Shard {
 
     /// The reason to report for offsets that are missing in the live stream; nil for a table, where missing offsets are
     /// only replaced row versions.
-    func liveJump(_ topic: TopicIndex) -> Gap.Reason? {
+    func liveGapReason(_ topic: TopicIndex) -> Gap.Reason? {
         topics[topic].definition.kind == .table ? nil : jumpReason(topic)
     }
 

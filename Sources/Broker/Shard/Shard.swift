@@ -213,11 +213,11 @@ package final class Shard {
         let change = peers.update(living, at: turn.now)
         numbering.reports.renew(&turn)
         for node in change.lost { turn.schedule(.cutOff(node), at: turn.now.monotonic + settings.cutOffLimit) }
-        if change.isOfReach {
+        if change.affectsReachability {
             groups.reachChanged(peers.unreachable.nodes, hasRecovered: !change.recovered.isEmpty, &turn)
         }
-        let hasOtherNews = change.isOfReach || change.hasEndedRuns && groups.hasSettledShares
-        groups.peersChanged(peers.runs, hasOtherNews: hasOtherNews, &turn)
+        let ignoringIfUnchanged = change.affectsReachability || change.hasEndedRuns && groups.hasAssignedPartitions
+        groups.peersChanged(peers.runs, ignoringIfUnchanged: ignoringIfUnchanged, &turn)
         directory?.peersChanged(peers, &turn)
         if !change.recovered.isEmpty { wakeDispatchers(&turn) }
     }
@@ -260,7 +260,7 @@ package final class Shard {
     package func advance(to now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        for deadline in turn.takeDue() {
+        for deadline in turn.removeDue() {
             switch deadline {
             case .acknowledgements: expireAcknowledgements(&turn)
             case .cursorNotice(let connection, let topic): noticeIsDue(connection, topic, &turn)
@@ -268,7 +268,7 @@ package final class Shard {
             case .interest(let id): interestConfirmed(id, &turn)
             case .orderReports: sendOrderReports(&turn)
             case .orderRenewal: numbering.reports.renew(&turn)
-            case .bookmarkLookup(let number): continueRead(after: numbering.lookups.finish(number, &turn), &turn)
+            case .bookmarkLookup(let number): continueRead(after: numbering.lookups.remove(number, &turn), &turn)
             case .census(let number): monitoring.censusIsDue(number, &sessions, &turn)
             case .holdEnd(let connection): sessions.holdEnds(connection, &turn)
             case .excessLimit(let connection):
@@ -310,7 +310,7 @@ package final class Shard {
             guard let sessionIndex = sessions.index(of: entry.connection) else { return }
             sessions[sessionIndex].completeDeferredReply()
             if case .published(_, _, let level) = reply, entry.reference.wantsReply {
-                counters.latencies.noteAcknowledgement(level, since: entry.begin)
+                counters.latencies.noteAcknowledgement(level, since: entry.startTime)
             }
             turn.answer(reply, entry.connection, entry.reference)
         }
@@ -319,7 +319,7 @@ package final class Shard {
     private func expireAcknowledgements(_ turn: inout Turn) {
         let limit = settings.acknowledgementLimit.components.seconds
         let advice = "within \(limit) s: the outcome is unknown, a retry with the same messageId is safe"
-        let (stored, replicated) = acknowledgements.takeExpired(&turn)
+        let (stored, replicated) = acknowledgements.removeExpired(&turn)
         for entry in stored { fail(entry, .internal("not stored on this node's disk \(advice)"), &turn) }
         for entry in replicated { fail(entry, .notReplicated("not replicated to a majority \(advice)"), &turn) }
     }

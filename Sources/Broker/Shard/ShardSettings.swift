@@ -141,7 +141,7 @@ package struct ShardSettings: Sendable {
     /// at most half of them.
     package var groups = 1_000
     /// The maximum number of undelivered acknowledgements that are kept for resending to other nodes; default 10,000.
-    package var groupsUntold = 10_000
+    package var groupAcknowledgementRetries = 10_000
     /// The maximum number of groups with acknowledgements per topic; default 100. A user who may not manage the topic
     /// can have at most half of them.
     package var groupsPerTopic = 100

@@ -50,7 +50,7 @@ package struct Turn {
     mutating func cancel(_ deadline: Shard.Deadline) { agenda.deadlines.cancel(deadline) }
 
     /// Removes and returns all deadlines that are due, earliest first.
-    mutating func takeDue() -> [Shard.Deadline] { agenda.deadlines.takeDue(at: now.monotonic) }
+    mutating func removeDue() -> [Shard.Deadline] { agenda.deadlines.removeDue(at: now.monotonic) }
 
     /// Sets a timeout.
     mutating func expire(_ item: Expiries.Item, at time: MonotonicTime) {
@@ -63,7 +63,7 @@ package struct Turn {
     mutating func cancel(_ item: Expiries.Item, at time: MonotonicTime) { agenda.expiries.remove(item, at: time) }
 
     /// Removes and returns the items that time out at `time`, the time of an `.expiry` deadline.
-    mutating func takeExpired(at time: MonotonicTime) -> [Expiries.Item] { agenda.expiries.removeExpired(at: time) }
+    mutating func removeExpired(at time: MonotonicTime) -> [Expiries.Item] { agenda.expiries.removeExpired(at: time) }
 
     /// Creates the id of a read, and remembers what the answer is used for.
     mutating func newRead(for purpose: Shard.ReadPurpose) -> ReadID {
@@ -73,7 +73,7 @@ package struct Turn {
     }
 
     /// Removes a pending read and returns its purpose; nil if it was already answered.
-    mutating func takePurpose(of id: ReadID) -> Shard.ReadPurpose? { agenda.reads.removeValue(forKey: id) }
+    mutating func removePendingRead(of id: ReadID) -> Shard.ReadPurpose? { agenda.reads.removeValue(forKey: id) }
 }
 
 /// A shard's pending deadlines and reads, kept between turns.

@@ -58,10 +58,10 @@ extension Shard {
     /// Makes the sessions that waited for a new topic follow it from its beginning.
     func joinWaiting(_ topic: TopicIndex, _ turn: inout Turn) {
         let name = topics[topic].name
-        for connection in subscriptions.takeWaiting(for: name) {
+        for connection in subscriptions.removeWaiting(for: name) {
             guard let sessionIndex = sessions.index(of: connection) else { continue }
             if let refusal = readRefusal(sessionIndex, topic) {
-                endFeed(sessionIndex, topic, telling: refusal, &turn)
+                endFeed(sessionIndex, topic, because: refusal, &turn)
             } else if sessions[sessionIndex].feeds[topic] == nil {
                 followFromBeginning(sessionIndex, topic, &turn)
             }

@@ -37,7 +37,7 @@ extension Shard {
     /// Stops delivering a topic's messages to a session, removes the session's subscription to that topic name, and
     /// tells the client why.
     func endFeed(
-        _ sessionIndex: SessionIndex, _ topic: TopicIndex, telling refusal: Refusal, _ turn: inout Turn
+        _ sessionIndex: SessionIndex, _ topic: TopicIndex, because refusal: Refusal, _ turn: inout Turn
     ) {
         guard let name = topics[ifKnown: topic]?.name else { return }
         unfollow(sessionIndex, topic, &turn)

@@ -37,8 +37,8 @@ extension Shard {
         }
         let selector: Selector
         do throws(Refusal) {
-            let takesFromOthers = command.group != nil || command.responds
-            try mayFollow(filter, toDo: takesFromOthers ? .consume : .read, channel, sessionIndex, &turn)
+            let consumes = command.group != nil || command.responds
+            try mayFollow(filter, toDo: consumes ? .consume : .read, channel, sessionIndex, &turn)
             if let refusal = identityRefusal(channel.identity) { throw refusal }
             selector = try wanted.get()
             if let refusal = selectorRefusal(selector, sessionIndex) { throw refusal }

@@ -35,7 +35,7 @@ extension Shard {
 
     /// Runs the queued jobs, up to the work limit for one iteration of the event loop.
     func workOnTopics(_ turn: inout Turn) {
-        topicWork.beginTurn()
+        topicWork.resetBudget()
         while !topicWork.isExhausted, let (connection, job) = topicWork.next() {
             work(on: job, of: connection, &turn)
         }
@@ -77,7 +77,7 @@ extension Shard {
         switch job {
         case .start(let id, let last): return start(id, after: last, sessionIndex, &turn)
         case .activate(let id):
-            if subscriptions[task: id]?.filter.exact == nil { return beginActivation(id, sessionIndex, &turn) }
+            if subscriptions[task: id]?.filter.exact == nil { return registerWildcard(id, sessionIndex, &turn) }
             activate(id, &turn)
             return nil
         case .continueActivation: return continueActivation(sessionIndex, &turn)
@@ -110,7 +110,7 @@ extension Shard {
         return subscriptions[task: id]?.unresolved.isEmpty == true ? .activate(id) : nil
     }
 
-    private func beginActivation(
+    private func registerWildcard(
         _ id: SubscribeTask.ID, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         guard let task = subscriptions[task: id] else { return nil }
@@ -179,7 +179,7 @@ extension Shard {
     /// Sends the reply to a wildcard subscription, with the current cursor of each matching topic.
     private func reply(_ sessionIndex: SessionIndex, _ turn: inout Turn) {
         let connection = sessions[sessionIndex].connection
-        let found = topicWork[activationOf: connection]!.takeGathered()
+        let found = topicWork[activationOf: connection]!.endGathering()
         let (task, before) = (
             topicWork[activationOf: connection]!.task, topicWork[activationOf: connection]!.presenceBefore
         )

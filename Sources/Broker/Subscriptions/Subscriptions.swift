@@ -75,7 +75,7 @@ package struct Subscriptions {
 
     func waiting(for topic: TopicName) -> ConnectionList { waiting[topic] ?? ConnectionList() }
 
-    mutating func takeWaiting(for topic: TopicName) -> ConnectionList {
+    mutating func removeWaiting(for topic: TopicName) -> ConnectionList {
         waiting.removeValue(forKey: topic) ?? ConnectionList()
     }
 

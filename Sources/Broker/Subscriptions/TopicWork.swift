@@ -70,7 +70,7 @@ struct TopicWork {
 
     func isBusy(with connection: ConnectionID) -> Bool { jobs[connection] != nil }
 
-    mutating func beginTurn() {
+    mutating func resetBudget() {
         left = topicsPerTurn
         isScheduled = false
     }

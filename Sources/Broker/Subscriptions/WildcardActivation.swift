@@ -41,7 +41,7 @@ struct WildcardActivation {
     mutating func forget(_ topic: TopicIndex) { gathered.remove(topic) }
 
     /// Removes and returns the topics for the reply.
-    mutating func takeGathered() -> [TopicIndex] {
+    mutating func endGathering() -> [TopicIndex] {
         var left = gathered
         gathered = []
         released = 0

@@ -61,7 +61,7 @@ struct RowDeletionQueue {
     }
 
     /// Removes and returns the publishes at the front that no longer have to wait.
-    mutating func takeReady() -> [(draft: Draft, entry: PublishBatch.Entry)] {
+    mutating func removeReady() -> [(draft: Draft, entry: PublishBatch.Entry)] {
         let ready = items.prefix { $0.state == .ready }.map { (draft: $0.draft, entry: $0.entry) }
         items.removeFirst(ready.count)
         byteCount -= ready.reduce(0) { $0 + $1.draft.size }

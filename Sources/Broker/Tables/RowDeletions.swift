@@ -40,7 +40,7 @@ package struct RowDeletions {
         let found = try? result.get().messages.first
         queues[table]?.found(found.flatMap { FormerRow($0.record) }, by: id)
         var batch = PublishBatch()
-        for (draft, entry) in queues[table]?.takeReady() ?? [] {
+        for (draft, entry) in queues[table]?.removeReady() ?? [] {
             // A publish that requires durability stays pending until its record is durable.
             if !entry.acknowledgement.waits { sessions.completeDeferredReply(of: entry.connection) }
             batch.drafts.append(draft)

@@ -20,7 +20,7 @@ extension Shard {
                     ? rule?.retention ?? settings.defaultRetention : create.retention,
                 permission: create.permission ?? rule?.permission ?? settings.defaultPermission))
         let result = ledger.createTopic(creation)
-        finishWrite(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
+        auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
     }
 
     /// Finds a topic, or creates it on first use. Creation needs a protocol's `defaults`, or a matching rule that
@@ -71,7 +71,7 @@ extension Shard {
         // them.
         if case .success = result, let letters = name.deadLetters { _ = ledger.destroyTopic(letters) }
         if case .success = result { deleteRetained(of: name) }
-        finishWrite(action, result, reference, sessionIndex, &turn) {
+        auditAndAcknowledge(action, result, reference, sessionIndex, &turn) {
             .topicDestroyed($0.name)
         }
     }
@@ -91,7 +91,7 @@ extension Shard {
             return turn.refuse(refusal, sessions[sessionIndex].connection, reference)
         }
         let result = ledger.changeTopic(name, retention: retention, permission: permission)
-        finishWrite(action, result, reference, sessionIndex, &turn) { .topicChanged($0) }
+        auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicChanged($0) }
     }
 
     func listTopics(
@@ -155,7 +155,7 @@ extension Shard {
     ) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
-        guard case .describe(let connection, let reference) = turn.takePurpose(of: id),
+        guard case .describe(let connection, let reference) = turn.removePendingRead(of: id),
             sessions.index(of: connection) != nil
         else { return }
         sessions.completeDeferredReply(of: connection)
@@ -301,7 +301,7 @@ extension Shard {
         "a table keeps the newest version of each row, and nothing else: leave \"retention\" out")
 
     /// Records the action in the audit log, and sends the reply when the write is on disk.
-    private func finishWrite(
+    private func auditAndAcknowledge(
         _ action: AuditedAction, _ result: Result<TopicWrite, Refusal>, _ reference: RequestReference,
         _ sessionIndex: SessionIndex, _ turn: inout Turn, reply: (TopicDefinition) -> Reply
     ) {

@@ -71,7 +71,7 @@ extension Shard {
             let waitsForTopic = sessions[sessionIndex].subscriptions[TopicFilter(name)]?.waitsForTopic
             if waitsForTopic == true { wait(for: name, sessionIndex, &turn) }
             if waitsForTopic == false {
-                endFeed(sessionIndex, topic, telling: .topicUnknown(name), &turn)
+                endFeed(sessionIndex, topic, because: .topicUnknown(name), &turn)
             } else {
                 unfollow(sessionIndex, topic, &turn)
             }

@@ -114,7 +114,7 @@ extension MQTTReason {
         case .rateLimited, .connectRateLimit, .connectionLimit: self = .serverBusy
         case .notReplicated, .draining, .unavailable, .internal: self = .serverUnavailable
         case .addressLimit, .subscriptionLimit, .presenceLimit, .groupLimit, .traceLimit, .queryLimit, .queryShare,
-            .queryLine, .scheduleLimit:
+            .queryQueueLimit, .scheduleLimit:
             self = .quotaExceeded
         case .invalidMessage, .topicExists, .rowUnknown, .notATable, .notSupported, .cursorTooOld, .queryWrong,
             .tableUnknown, .requestFailed, .memberUnknown, .memberNeeded, .backupUnderWay, .scheduleUnknown:

@@ -34,7 +34,7 @@ enum NewLoomReplies {
         case .notReplicated, .unavailable, .internal: ("connection_error", "Internal server error")
         case .draining: ("connection_error", "This node is stopping")
         case .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .subscriptionLimit, .presenceLimit,
-            .groupLimit, .traceLimit, .queryLimit, .queryShare, .queryLine, .scheduleLimit, .requestFailed:
+            .groupLimit, .traceLimit, .queryLimit, .queryShare, .queryQueueLimit, .scheduleLimit, .requestFailed:
             ("connection_error", "Limit reached")
         }
     }

@@ -205,7 +205,9 @@ package final class RustyDBConversation: Dialect {
             mustAuthenticate = limit != nil
             return mustAuthenticate ? [] : presubscribe()
         case .refused(let refusal):
-            return [.send(replies.refusal(refusal, id: nil, type: refusal.isOfAuthentication ? "auth_error" : "error"))]
+            return [
+                .send(replies.refusal(refusal, id: nil, type: refusal.isAuthenticationFailure ? "auth_error" : "error"))
+            ]
         case .tokenExpiring(let time): return [.send(replies.expiring(time))]
         case .draining(let retryAfter, let nodes): return [.send(replies.draining(retryAfter, nodes))]
         case .event, .gap, .cursor, .subscriptionEnded, .presence, .presenceCount, .typing, .request, .work, .consumer,

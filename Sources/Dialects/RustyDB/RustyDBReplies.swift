@@ -262,7 +262,7 @@ extension Refusal {
         case .groupLimit(let name, _, _): name?.text
         case .authenticationRequired, .authenticationFailed, .authenticationExpired, .invalidMessage, .notSupported,
             .notReplicated, .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .originForbidden,
-            .subscriptionLimit, .queryWrong, .traceLimit, .queryLimit, .queryShare, .queryLine, .presenceLimit,
+            .subscriptionLimit, .queryWrong, .traceLimit, .queryLimit, .queryShare, .queryQueueLimit, .presenceLimit,
             .requestFailed, .draining, .unavailable, .memberUnknown, .memberNeeded, .scheduleUnknown, .scheduleLimit,
             .backupUnderWay, .internal:
             nil

@@ -60,7 +60,7 @@ package final class AuditLog: Sendable {
     /// - Parameter isLast: whether the node is stopping.
     package func update(isLast: Bool = false) {
         let now = clock()
-        for (user, action) in quota.withLock({ $0.takeCounted(at: now, isLast: isLast) }) {
+        for (user, action) in quota.withLock({ $0.drainSummaries(at: now, isLast: isLast) }) {
             let entry = AuditEntry(action, by: user, from: nil)
             write(entry, entry.text(at: now, node: node), at: now)
         }

@@ -94,7 +94,8 @@ extension Refusal {
         case .cursorTooOld: (410, "Gone")
         case .notReplicated: (504, "Gateway Timeout")
         case .requestFailed(let failure): failure.status
-        case .rateLimited, .traceLimit, .queryLimit, .queryShare, .queryLine, .scheduleLimit: (429, "Too Many Requests")
+        case .rateLimited, .traceLimit, .queryLimit, .queryShare, .queryQueueLimit, .scheduleLimit:
+            (429, "Too Many Requests")
         case .connectionLimit, .addressLimit, .connectRateLimit, .subscriptionLimit, .presenceLimit, .groupLimit,
             .draining, .unavailable:
             (503, "Service Unavailable")

@@ -168,10 +168,10 @@ struct GroupSharesTests {
         var shares = GroupShares(own: own, settings: settings)
         let begin = shares.scheduleFirstAssignment(at: .zero)
         #expect(begin == .after(settings.firstTakeover))
-        _ = shares.update([other], hasOtherNews: false, at: .zero)
+        _ = shares.update([other], ignoringIfUnchanged: false, at: .zero)
         _ = shares.reassign(at: begin)
         #expect(shares.includes(partition(own), of: key) && !shares.includes(partition(other), of: key))
-        let due = shares.update([], hasOtherNews: false, at: begin)
+        let due = shares.update([], ignoringIfUnchanged: false, at: begin)
         #expect(due == begin + settings.takeoverDelay && !shares.includes(partition(other), of: key))
         #expect(shares.reassign(at: due!) != nil)
         #expect(shares.includes(partition(other), of: key))
@@ -185,7 +185,7 @@ struct GroupSharesTests {
         for ended in 10..<60 {
             let takers = living.filter { own in
                 var shares = GroupShares(own: own, settings: ShardSettings())
-                _ = shares.update(Set(living).subtracting([own]), hasOtherNews: false, at: .zero)
+                _ = shares.update(Set(living).subtracting([own]), ignoringIfUnchanged: false, at: .zero)
                 _ = shares.reassign(at: .zero)
                 return shares.includes(partition(TestLedger.origin(UInt64(ended))), of: key)
             }

@@ -38,7 +38,7 @@ struct PendingAcknowledgementsTests {
         _ = append(7, .replicated, to: &pending, &second)
         #expect(first.nextDeadline == .after(.seconds(5)))
         var due = Turn(after: .seconds(5))
-        let expired = pending.takeExpired(&due)
+        let expired = pending.removeExpired(&due)
         #expect(expired.stored.count == 1 && expired.replicated.isEmpty)
         #expect(due.nextDeadline == .after(.seconds(7)))
     }

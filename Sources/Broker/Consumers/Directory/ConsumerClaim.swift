@@ -16,7 +16,7 @@ struct ConsumerClaim {
     /// The request to open the consumer; nil if the claim is for a cleanup.
     let request: DirectoryMessage.OpenRequest?
     let inquiry: ConsumerMessage.Inquiry
-    private let begin: MonotonicTime
+    private let startTime: MonotonicTime
     private var awaited: Set<Origin> = []
     private var answered: Set<NodeID> = []
     private(set) var newest: ConsumerRecord?
@@ -24,7 +24,7 @@ struct ConsumerClaim {
     init(for request: DirectoryMessage.OpenRequest?, origin: Origin, _ turn: inout Turn) {
         self.request = request
         inquiry = .init(origin: origin, number: turn.nextNumber(), opensAt: request == nil ? nil : turn.now.wall)
-        begin = turn.now.monotonic
+        startTime = turn.now.monotonic
     }
 
     /// Asks the reachable nodes that were not asked yet, and stops waiting for the unreachable ones.
@@ -46,11 +46,11 @@ struct ConsumerClaim {
 
     mutating func inquiryLost(to peer: Origin) { awaited.remove(peer) }
 
-    func awaitsAnswers(at now: MonotonicTime) -> Bool { !awaited.isEmpty && now < begin + Self.patience }
+    func awaitsAnswers(at now: MonotonicTime) -> Bool { !awaited.isEmpty && now < startTime + Self.patience }
 
     func hasMajority(of members: Int) -> Bool { answered.count > members / 2 }
 
-    func isOverdue(at now: MonotonicTime) -> Bool { now >= begin + Self.timeout }
+    func isOverdue(at now: MonotonicTime) -> Bool { now >= startTime + Self.timeout }
 
     /// Whether this claim wins against a concurrent claim of another node. Both nodes reach the same result.
     func beats(_ other: ConsumerMessage.Inquiry) -> Bool {

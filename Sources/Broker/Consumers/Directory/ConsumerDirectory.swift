@@ -47,14 +47,14 @@ struct ConsumerDirectory {
     }
 
     /// Ends the handling of an input. Returns the writes that the shard must report when they are replicated.
-    mutating func finishInput(_ turn: inout Turn) -> [(holder: ConsumerAddress, sequence: UInt64)] {
+    mutating func drainWrites(_ turn: inout Turn) -> [(holder: ConsumerAddress, sequence: UInt64)] {
         reviewChanges(&turn)
         defer { writes = [] }
         return writes
     }
 
     private mutating func reviewChanges(_ turn: inout Turn) {
-        for key in table.takeChanged() {
+        for key in table.drainChangedKeys() {
             guard let holder = holders[key] else {
                 reviews.append(key, &turn)
                 continue
@@ -285,7 +285,7 @@ struct ConsumerDirectory {
 
     /// Reviews some of the consumers that have changed or have reached a deadline.
     mutating func reviewsAreDue(_ turn: inout Turn) {
-        for key in reviews.takeDue(&turn) where loader.isFinished && holders[key] == nil && claims[key] == nil {
+        for key in reviews.removeDue(&turn) where loader.isFinished && holders[key] == nil && claims[key] == nil {
             review(key, &turn)
         }
     }

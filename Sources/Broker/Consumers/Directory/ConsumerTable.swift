@@ -26,7 +26,7 @@ struct ConsumerTable {
     private var references: [ConsumerKey: Int] = [:]
     private var usageOfAccounts: [String: Usage] = [:]
     private var usage = Usage()
-    /// Consumers whose records or references have changed since ``takeChanged()``.
+    /// Consumers whose records or references have changed since ``drainChangedKeys()``.
     private var changed: [ConsumerKey] = []
 
     private struct Usage {
@@ -53,7 +53,7 @@ struct ConsumerTable {
     /// Whether a stored consumer has subscribed to a group.
     func isReferenced(_ group: ConsumerKey) -> Bool { references[group] != nil }
 
-    mutating func takeChanged() -> [ConsumerKey] {
+    mutating func drainChangedKeys() -> [ConsumerKey] {
         defer { changed = [] }
         return changed
     }

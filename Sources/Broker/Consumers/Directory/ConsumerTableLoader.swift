@@ -13,7 +13,7 @@ struct ConsumerTableLoader {
     init(settings: ShardSettings) { self.settings = settings }
 
     mutating func readNext(_ topics: Topics, _ turn: inout Turn) {
-        guard let generation = topics[TopicName.consumers]?.definition.generation else { return finish() }
+        guard let generation = topics[TopicName.consumers]?.definition.generation else { return markFinished() }
         let read = TopicRead(
             topic: .consumers, generation: generation,
             mode: .following(cursor: cursor, after: after, through: topics.deliveredThrough),
@@ -23,7 +23,7 @@ struct ConsumerTableLoader {
 
     mutating func advance(past page: TopicPage, _ topics: Topics, _ turn: inout Turn) {
         (cursor, after) = (page.cursor, max(after, page.reached))
-        if page.more { readNext(topics, &turn) } else { finish() }
+        if page.more { readNext(topics, &turn) } else { markFinished() }
     }
 
     /// Notes a version of a row. Returns whether it is newer than all versions before it.
@@ -34,5 +34,5 @@ struct ConsumerTableLoader {
         return true
     }
 
-    private mutating func finish() { (isFinished, ranks) = (true, [:]) }
+    private mutating func markFinished() { (isFinished, ranks) = (true, [:]) }
 }

@@ -27,8 +27,8 @@ struct ReviewQueue {
     }
 
     /// Removes and returns the consumers to review now.
-    mutating func takeDue(_ turn: inout Turn) -> [ConsumerKey] {
-        for key in later.takeDue(at: turn.now.monotonic) { due.append(key) }
+    mutating func removeDue(_ turn: inout Turn) -> [ConsumerKey] {
+        for key in later.removeDue(at: turn.now.monotonic) { due.append(key) }
         let keys = Array(due.prefix(Self.reviewsPerTurn))
         for key in keys { due.remove(key) }
         wakeAt = .distantFuture

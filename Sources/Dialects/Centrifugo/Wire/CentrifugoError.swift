@@ -54,7 +54,7 @@ struct CentrifugoError: Error {
             case .cursorTooOld: .unrecoverablePosition
             case .subscriptionLimit, .presenceLimit, .groupLimit, .scheduleLimit: .limitExceeded
             case .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .traceLimit, .queryLimit,
-                .queryShare, .queryLine, .backupUnderWay, .requestFailed(.allBusy), .requestFailed(.tooMany),
+                .queryShare, .queryQueueLimit, .backupUnderWay, .requestFailed(.allBusy), .requestFailed(.tooMany),
                 .requestFailed(.nodeBusy):
                 .tooManyRequests
             case .requestFailed(.nobody): .methodNotFound
