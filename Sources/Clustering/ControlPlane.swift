@@ -52,7 +52,7 @@ package struct ControlPlane {
         /// The log could not be read. The read is retried later.
         case unreadable(ReadPurpose)
         /// The log is damaged and may have lost the records at these positions.
-        case damaged([AbsentRun])
+        case damaged([AbsentRange])
         case interested([InterestChange])
         case subscribers([TopicName: UInt64])
         /// Clients of this node joined, left, changed their state, or started or stopped typing.

@@ -17,7 +17,7 @@ struct EndedRunTests {
 
     private func peersAgree(isComplete: Bool, through sequence: UInt64 = 0) {
         let runs = [last.origin.node: last.origin.epoch]
-        let ended = EndedRuns(complete: isComplete ? runs : [:], level: runs, through: sequence)
+        let ended = EndedRuns(complete: isComplete ? runs : [:], reachableComplete: runs, through: sequence)
         bench.run { [now = bench.now] in $0.peersChanged(LivingPeers(runs: [], ended: ended), at: now, into: &$1) }
     }
 

@@ -83,7 +83,7 @@ struct ForgottenNamesTests {
             var random = RandomSource(seed: seed)
             let registry = Self.merged(try Self.changes(&random, count: 12) + [.purge(.begun)])
             let retold =
-                registry.sortedEntries.flatMap(\.retold).map { Change.topic($0.change, $0.stamp) }
+                registry.sortedEntries.flatMap(\.snapshotChanges).map { Change.topic($0.change, $0.stamp) }
                 + registry.purges.map { .purge($0) }
             #expect(Self.merged(retold.shuffled(using: &random)) == registry, "seed \(seed)")
             #expect(registry.purges.allSatisfy { registry.knows($0) }, "seed \(seed)")

@@ -17,7 +17,7 @@ struct RegistryCountTests {
                 .changed(name, generation: generation, revision: 1, settings: TopicSettings()),
                 .destroyed(name, generation: generation),
             ]
-            registry.merge(changes[Int(random.next() % 3)], stamp: .retold)
+            registry.merge(changes[Int(random.next() % 3)], stamp: .snapshotDeletion)
             if step == 60 { registry.merge(.begun) }
             #expect(registry.liveCount == registry.liveTopics.count)
             #expect(registry.publicCount == registry.liveTopics.count { !$0.name.isSystem })

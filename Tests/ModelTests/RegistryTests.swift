@@ -53,7 +53,7 @@ struct RegistryTests {
         for seed in 1...500 as ClosedRange<UInt64> {
             var random = RandomSource(seed: seed)
             let registry = Self.merged(try Self.changes(&random, count: 10))
-            let retold = registry.sortedEntries.flatMap(\.retold).map { ($0.change, $0.stamp) }
+            let retold = registry.sortedEntries.flatMap(\.snapshotChanges).map { ($0.change, $0.stamp) }
             #expect(Self.merged(retold.shuffled(using: &random)) == registry, "seed \(seed)")
         }
     }

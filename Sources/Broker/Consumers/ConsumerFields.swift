@@ -23,11 +23,11 @@ extension ByteWriter {
         flag(key.isGroup)
         switch key {
         case .exclusive(let user, let name):
-            run(user)
-            run(name)
+            lengthPrefixed(user)
+            lengthPrefixed(name)
         case .group(let filter, let name):
             string(filter.text)
-            run(name)
+            lengthPrefixed(name)
         }
     }
 }
@@ -51,6 +51,8 @@ extension ByteReader {
     }
 
     mutating func consumerKey() throws(FormatError) -> ConsumerKey {
-        try flag() ? .group(topicFilter(), name: Array(run())) : .exclusive(user: Array(run()), name: Array(run()))
+        try flag()
+            ? .group(topicFilter(), name: Array(lengthPrefixed()))
+            : .exclusive(user: Array(lengthPrefixed()), name: Array(lengthPrefixed()))
     }
 }

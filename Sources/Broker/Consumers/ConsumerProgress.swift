@@ -25,9 +25,9 @@ struct ConsumerProgress {
             writer.optional(subscription.id.group) { $0.string($1) }
             writer.u8(subscription.guarantee.rawValue)
             writer.flag(subscription.skipsOwn)
-            writer.run(subscription.options)
+            writer.lengthPrefixed(subscription.options)
         }
-        writer.run(state)
+        writer.lengthPrefixed(state)
         writer.list(sessions) { $0.string($1) }
         writer.u16(lastNumber)
         var topic: TopicName?
@@ -40,7 +40,7 @@ struct ConsumerProgress {
             writer.u16(delivery.id.number)
             writer.flag(delivery.wasSent || !isFinal)
             writer.flag(delivery.stage != .unconfirmed)
-            writer.run(delivery.tag)
+            writer.lengthPrefixed(delivery.tag)
         }
         for (topic, cursor) in cursors {
             guard writer.bytes.count < ConsumerLimits.progressBytes else { break }
@@ -63,9 +63,10 @@ extension ConsumerProgress {
             let id = try ConsumerSubscription.ID(reader.topicFilter(), group: reader.flag() ? reader.string() : nil)
             subscriptions.append(
                 try ConsumerSubscription(
-                    id, guarantee: reader.enumeration(), skipsOwn: reader.flag(), options: Array(reader.run())))
+                    id, guarantee: reader.enumeration(), skipsOwn: reader.flag(),
+                    options: Array(reader.lengthPrefixed())))
         }
-        state = Array(try reader.run())
+        state = Array(try reader.lengthPrefixed())
         for _ in try reader.listIndices() { sessions.append(try reader.string()) }
         lastNumber = try reader.u16()
         for _ in 0..<(try reader.count(upTo: DeliveryWindow.storedLimit)) {
@@ -78,7 +79,7 @@ extension ConsumerProgress {
             delivery.id.number = try reader.u16()
             delivery.wasSent = try reader.flag()
             delivery.stage = try reader.flag() ? .released : .unconfirmed
-            delivery.tag = Array(try reader.run())
+            delivery.tag = Array(try reader.lengthPrefixed())
             deliveries.append(delivery)
         }
         while !reader.isAtEnd {

@@ -78,7 +78,7 @@ extension ByteWriter {
         optional(event.outcome?.rawValue)
         string(event.reason)
         varint(event.count)
-        run(event.data)
+        lengthPrefixed(event.data)
     }
 }
 
@@ -152,7 +152,7 @@ extension ByteReader {
         }
         event.reason = try string()
         event.count = try varint()
-        event.data = Array(try run())
+        event.data = Array(try lengthPrefixed())
         return event
     }
 }

@@ -136,13 +136,13 @@ extension PeerMessage {
             writer.string(request.topic.text)
             writer.string(request.user)
             writer.varint(UInt64(clamping: request.timeout.milliseconds))
-            writer.run(request.payload)
+            writer.lengthPrefixed(request.payload)
         case .reply(let id, let payload, let isLast, let session):
             writer.u8(2)
             writer.request(id)
             writer.u8(isLast ? 1 : 0)
             writer.string(session)
-            writer.run(payload)
+            writer.lengthPrefixed(payload)
         case .unanswered(let id, let reason, let session):
             writer.u8(3)
             writer.request(id)
@@ -224,12 +224,12 @@ extension PeerMessage {
             self = .request(
                 RoutedRequest(
                     id: id, connection: connection, session: session, topic: topic, user: user,
-                    timeout: .milliseconds(timeout), payload: Array(try reader.run())))
+                    timeout: .milliseconds(timeout), payload: Array(try reader.lengthPrefixed())))
         case 2:
             let (id, flag) = (try reader.request(), try reader.u8())
             guard flag <= 1 else { throw .invalid("peer message flag") }
             let session = try reader.string()
-            self = .reply(id, payload: Array(try reader.run()), isLast: flag == 1, from: session)
+            self = .reply(id, payload: Array(try reader.lengthPrefixed()), isLast: flag == 1, from: session)
         case 3:
             let id = try reader.request()
             guard let reason = Reason(rawValue: try reader.u8()) else { throw .invalid("peer message reason") }

@@ -27,7 +27,7 @@ package struct RetainedMessage: Sendable {
                 topic: try TopicName(stored.key ?? ""), generation: generation, offset: 0, event: try reader.string(),
                 key: nil, publisher: stored.publisher, source: stored.source, messageID: stored.messageID,
                 expiry: lifetime == 0 ? nil : row.record.time.wall + .milliseconds(lifetime),
-                payload: Array(try reader.run()),
+                payload: Array(try reader.lengthPrefixed()),
                 metadata: MessageMetadata(contentType: type, headers: Array(stored.headers.dropFirst())))
         } catch {
             return nil
@@ -50,7 +50,7 @@ package struct RetainedMessage: Sendable {
         content.varint(UInt64(clamping: draft.timeToLive?.milliseconds ?? 0))
         content.u8(metadata.contentType.rawValue)
         content.string(draft.event)
-        content.run(draft.payload)
+        content.lengthPrefixed(draft.payload)
         let headers =
             [MessageHeader(name: contentHeader, value: content.bytes)] + metadata.headers.filter { $0 != marker }
         return Draft(

@@ -22,11 +22,11 @@ package struct UserInstruction: Sendable {
     func encode(into writer: inout ByteWriter) {
         writer.string(user)
         writer.string(dialect)
-        writer.run(payload)
+        writer.lengthPrefixed(payload)
     }
 
     init(from reader: inout ByteReader) throws(FormatError) {
-        self.init(user: try reader.string(), dialect: try reader.string(), payload: Array(try reader.run()))
+        self.init(user: try reader.string(), dialect: try reader.string(), payload: Array(try reader.lengthPrefixed()))
     }
 }
 

@@ -42,7 +42,7 @@ extension Shard {
     /// because the client has already seen them.
     func holdsCompleteRuns(of cursor: Cursor) -> Bool {
         cursor.completePartitions.allSatisfy { partition in
-            guard let last = peers.ended.level[partition.origin.node] else { return false }
+            guard let last = peers.ended.reachableComplete[partition.origin.node] else { return false }
             return partition.origin.epoch <= last && topics.deliveredThrough >= peers.ended.through
         }
     }

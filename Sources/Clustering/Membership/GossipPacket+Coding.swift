@@ -72,7 +72,9 @@ extension GossipPacket {
         body = try Body(kind: kind, reading: &reader)
         switch body {
         case .ping, .acknowledgement:
-            guard try reader.run().count <= Self.maximumReservedBytes else { throw .invalid("reserved bytes") }
+            guard try reader.lengthPrefixed().count <= Self.maximumReservedBytes else {
+                throw .invalid("reserved bytes")
+            }
         case .nack, .pingRequest, .gossip, .sync, .refused, .removed:
             break
         }

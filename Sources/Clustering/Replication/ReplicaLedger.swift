@@ -13,7 +13,7 @@ package protocol ReplicaLedger: AnyObject {
 
     /// Skips positions that no longer exist. Returns false if there is a gap between this node's last position and
     /// `run`.
-    func skip(_ run: AbsentRun) -> Bool
+    func skip(_ run: AbsentRange) -> Bool
 
     /// Advances this node's last offsets in the partitions of memory topics that peers write to. Messages up to these
     /// offsets that have not arrived count as lost.

@@ -103,7 +103,7 @@ extension Replication {
         return early
     }
 
-    private mutating func skip(_ run: AbsentRun, on index: LaneIndex, in turn: inout ReplicationTurn) {
+    private mutating func skip(_ run: AbsentRange, on index: LaneIndex, in turn: inout ReplicationTurn) {
         let held = turn.ledger.vector[run.origin, run.slot]
         guard turn.ledger.skip(run), run.to > held else { return }
         pulls.progressed(run.origin, at: turn.now)

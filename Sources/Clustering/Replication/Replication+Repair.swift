@@ -44,7 +44,7 @@ extension Replication {
     }
 
     /// Requests records from peers, because the log is damaged and may have lost them.
-    package mutating func repair(_ runs: [AbsentRun], in turn: inout ReplicationTurn) {
+    package mutating func repair(_ runs: [AbsentRange], in turn: inout ReplicationTurn) {
         repairs.add(runs, at: turn.now)
         advanceRepairs(in: &turn)
         flush(in: &turn)

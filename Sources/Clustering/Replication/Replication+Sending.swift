@@ -230,11 +230,11 @@ extension Replication {
             items.append(retold(.departure(departure.record), departure.stamp))
         }
         for (id, entry) in registry.schedules.sorted(by: { $0.key < $1.key }) {
-            items.append(retold(.schedule(entry.retold(id: id)), entry.stamp))
+            items.append(retold(.schedule(entry.snapshotChange(id: id)), entry.stamp))
         }
-        items += registry.purges.map { retold(.purge($0), .retold) }
+        items += registry.purges.map { retold(.purge($0), .snapshotDeletion) }
         for entry in registry.sortedEntries {
-            for (change, stamp) in entry.retold { items.append(retold(.topic(change), stamp)) }
+            for (change, stamp) in entry.snapshotChanges { items.append(retold(.topic(change), stamp)) }
         }
         return items
     }

@@ -11,7 +11,7 @@ package enum ReplicationEffect: Sendable {
     /// Restore recovered records to their original positions in the log.
     case repair([Record])
     /// Tell the log the result of asking other nodes for a damaged range.
-    case resolve(AbsentRun, RepairOutcome)
+    case resolve(AbsentRange, RepairOutcome)
     /// All of this node's records up to this local sequence number are on enough nodes to count as `replicated`.
     case replicated(through: UInt64)
     /// Every reachable member has confirmed the announcement that this event loop is waiting for.

@@ -223,7 +223,7 @@ extension Log {
 
     /// Skips a range of journal positions whose records no longer exist on any node. The journal then continues after
     /// the range.
-    package mutating func skip(_ run: AbsentRun) {
+    package mutating func skip(_ run: AbsentRange) {
         vector.advance(run.origin, run.slot, to: run.to)
         epochs.observe(run.origin, at: .zero)
     }

@@ -164,7 +164,7 @@ extension Log {
     ) -> Bool {
         let index = Int(slot.index)
         guard progress.positions[index] < position else { return true }
-        let run = AbsentRun(origin: origin, slot: slot, from: progress.positions[index] + 1, to: position)
+        let run = AbsentRange(origin: origin, slot: slot, from: progress.positions[index] + 1, to: position)
         if let recoverable = repairs.firstRecoverable(origin, slot, from: run.from, to: run.to) {
             // Make the next scan start early enough to find the repaired records once they are inserted.
             progress.chunk.next = min(progress.chunk.next, recoverable)

@@ -293,7 +293,7 @@ package struct Sequencer: Sendable {
 
     /// Skips a range of journal positions whose records no longer exist on any node. Returns false if the range does
     /// not continue from the last known position.
-    package mutating func skip(_ run: Model.AbsentRun) -> Bool {
+    package mutating func skip(_ run: Model.AbsentRange) -> Bool {
         let held = vector[run.origin, run.slot]
         guard run.origin != origin, run.from <= held + 1 else { return run.to <= held }
         vector.advance(run.origin, run.slot, to: run.to)

@@ -87,10 +87,14 @@ package struct ByteReader {
         return text
     }
 
-    package mutating func run() throws(FormatError) -> ArraySlice<UInt8> { try raw(try count(upTo: remaining)) }
+    package mutating func lengthPrefixed() throws(FormatError) -> ArraySlice<UInt8> {
+        try raw(try count(upTo: remaining))
+    }
 
     /// Reads bytes with a length prefix into a new array.
-    mutating func copiedRun() throws(FormatError) -> [UInt8] { try read(try count(upTo: remaining)) { Array($0) } }
+    mutating func copiedLengthPrefixed() throws(FormatError) -> [UInt8] {
+        try read(try count(upTo: remaining)) { Array($0) }
+    }
 
     package mutating func raw(_ count: Int) throws(FormatError) -> ArraySlice<UInt8> {
         guard count >= 0, count <= remaining else { throw .truncated }

@@ -37,11 +37,11 @@ package struct ByteWriter {
 
     package mutating func string(_ value: String) {
         var value = value
-        value.withUTF8 { run($0) }
+        value.withUTF8 { lengthPrefixed($0) }
     }
 
     /// Appends bytes with a length prefix.
-    package mutating func run(_ value: some Collection<UInt8>) {
+    package mutating func lengthPrefixed(_ value: some Collection<UInt8>) {
         varint(UInt64(value.count))
         bytes.append(contentsOf: value)
     }

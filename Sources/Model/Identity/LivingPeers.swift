@@ -22,14 +22,14 @@ package struct EndedRuns: Equatable, Sendable {
     package var complete: [NodeID: Epoch]
     /// Like ``complete``, but ignores unreachable members. For the runs up to this epoch, this node has the same
     /// records as every member that it can reach.
-    package var level: [NodeID: Epoch]
-    /// An event loop may use `complete` and `level` only after it has delivered all records up to this local sequence
+    package var reachableComplete: [NodeID: Epoch]
+    /// An event loop may use `complete` and `reachableComplete` only after it has delivered all records up to this local sequence
     /// number.
     package var through: UInt64
 
-    package init(complete: [NodeID: Epoch] = [:], level: [NodeID: Epoch] = [:], through: UInt64 = 0) {
+    package init(complete: [NodeID: Epoch] = [:], reachableComplete: [NodeID: Epoch] = [:], through: UInt64 = 0) {
         self.complete = complete
-        self.level = level
+        self.reachableComplete = reachableComplete
         self.through = through
     }
 }

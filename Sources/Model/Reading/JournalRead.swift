@@ -8,7 +8,7 @@ package struct JournalRead: Sendable {
     /// The approximate limit for the bytes of records in one answer. The first record is returned even if it is larger.
     package let byteLimit: Int
     /// Restricts the read to this range of positions; nil for everything after `after`.
-    package let run: AbsentRun?
+    package let run: AbsentRange?
 
     package init(origin: Origin, from: UInt64, after: [UInt64], byteLimit: Int) {
         precondition(after.count == Slot.count, "there is one position a slot")
@@ -20,7 +20,7 @@ package struct JournalRead: Sendable {
     }
 
     /// Requests the records in a range that a peer has lost.
-    package init(_ run: AbsentRun, from: UInt64, byteLimit: Int) {
+    package init(_ run: AbsentRange, from: UInt64, byteLimit: Int) {
         origin = run.origin
         self.from = from
         var after = [UInt64](repeating: .max, count: Slot.count)
@@ -36,7 +36,7 @@ package struct JournalChunk: Sendable {
     /// A record, or a range of positions that are no longer retained.
     package enum Item: Sendable {
         case record(Record)
-        case absent(AbsentRun)
+        case absent(AbsentRange)
     }
 
     /// What the peer must apply, in this order.

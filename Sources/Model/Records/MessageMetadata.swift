@@ -63,19 +63,19 @@ package final class MessageMetadata: Equatable, Sendable {
         fields.varint(UInt64(headers.count))
         for header in headers {
             fields.string(header.name)
-            fields.run(header.value)
+            fields.lengthPrefixed(header.value)
         }
         writer.u8(contentType.rawValue)
-        writer.run(fields.bytes)
+        writer.lengthPrefixed(fields.bytes)
     }
 
     package static func decode(from reader: inout ByteReader) throws(FormatError) -> MessageMetadata {
         guard let type = ContentType(rawValue: try reader.u8()) else { throw .invalid("content type") }
-        var fields = ByteReader(try reader.run())
+        var fields = ByteReader(try reader.lengthPrefixed())
         let excluded: String? = try fields.count(upTo: 1) == 0 ? nil : try fields.string()
         var headers: [MessageHeader] = []
         for _ in 0..<(try fields.count(upTo: headerLimit)) {
-            headers.append(MessageHeader(name: try fields.string(), value: Array(try fields.run())))
+            headers.append(MessageHeader(name: try fields.string(), value: Array(try fields.lengthPrefixed())))
         }
         try fields.requireEnd()
         guard let metadata = MessageMetadata(contentType: type, headers: headers, excludedSession: excluded) else {

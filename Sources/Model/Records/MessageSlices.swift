@@ -21,21 +21,22 @@ package struct MessageSlices {
         // The fields in order: version, kind, origin, slot, position, time, seen.
         guard range.upperBound <= bytes.count, let version = walk.byte(), (1...Record.formatVersion).contains(version),
             let kind = walk.byte(), kind == 1, walk.skip(17), walk.varint() != nil, walk.skip(8), walk.varint() != nil,
-            walk.run() != nil, walk.varint() != nil, walk.varint() != nil, let event = walk.run(),
+            walk.lengthPrefixed() != nil, walk.varint() != nil, walk.varint() != nil, let event = walk.lengthPrefixed(),
             let flags = walk.byte(), flags < 16
         else { return nil }
         var key: Range<Int>?
         if flags & 1 != 0 {
-            guard let run = walk.run() else { return nil }
-            key = run
+            guard let range = walk.lengthPrefixed() else { return nil }
+            key = range
         }
-        if flags & 2 != 0, walk.run() == nil { return nil }
+        if flags & 2 != 0, walk.lengthPrefixed() == nil { return nil }
         if flags & 4 != 0, !walk.skip(8) { return nil }
         if version == 2 {
-            guard let type = walk.byte().flatMap(ContentType.init), walk.run() != nil else { return nil }
+            guard let type = walk.byte().flatMap(ContentType.init), walk.lengthPrefixed() != nil else { return nil }
             contentType = type
         }
-        guard let publisher = walk.run(), walk.run() != nil, let payload = walk.run() else { return nil }
+        guard let publisher = walk.lengthPrefixed(), walk.lengthPrefixed() != nil, let payload = walk.lengthPrefixed()
+        else { return nil }
         self.event = event
         self.key = key
         self.publisher = publisher
@@ -71,7 +72,7 @@ package struct MessageSlices {
             return nil
         }
 
-        mutating func run() -> Range<Int>? {
+        mutating func lengthPrefixed() -> Range<Int>? {
             guard let count = varint(), count <= UInt64(end - position) else { return nil }
             defer { position += Int(count) }
             return position..<position + Int(count)

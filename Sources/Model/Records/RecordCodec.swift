@@ -111,7 +111,8 @@ extension Message {
         return Message(
             topic: topic, generation: generation, offset: offset, event: event, key: key,
             publisher: try reader.string(),
-            source: try reader.string(), messageID: messageID, expiry: expiry, payload: try reader.copiedRun(),
+            source: try reader.string(), messageID: messageID, expiry: expiry,
+            payload: try reader.copiedLengthPrefixed(),
             row: flags & 8 == 0 ? nil : try RowVersion.decode(from: &reader), metadata: metadata)
     }
 }

@@ -20,7 +20,7 @@ package struct RepeatKey: Hashable, Sendable {
         self.topic = topic
         self.publisher = publisher
         self.messageID = messageID
-        guard Self.isTold(byContent: source, publisher) else {
+        guard Self.comparesContent(source: source, publisher) else {
             digest = nil
             return
         }
@@ -39,7 +39,7 @@ package struct RepeatKey: Hashable, Sendable {
         var hash = SipHash(key: secret)
         hash.combine(message.publisher)
         hash.combine(messageID)
-        guard isTold(byContent: message.source, message.publisher) else { return hash.finalize() }
+        guard comparesContent(source: message.source, message.publisher) else { return hash.finalize() }
         hash.combine(message.event)
         hash.combine(message.key == nil ? 0 : 1)
         hash.combine(message.key ?? "")
@@ -49,7 +49,7 @@ package struct RepeatKey: Hashable, Sendable {
     }
 
     /// Whether a message from this source and publisher is a duplicate only if its content matches as well as its id.
-    private static func isTold(byContent source: String, _ publisher: String) -> Bool {
+    private static func comparesContent(source: String, _ publisher: String) -> Bool {
         !source.isEmpty && !publisher.hasPrefix("$")
     }
 

@@ -99,7 +99,7 @@ extension Registry {
         guard withSchedules else { return }
         writer.varint(UInt64(schedules.count))
         for (id, entry) in schedules.sorted(by: { $0.key < $1.key }) {
-            entry.retold(id: id).encode(into: &writer)
+            entry.snapshotChange(id: id).encode(into: &writer)
             entry.stamp.encode(into: &writer)
         }
         guard withPurges else { return }

@@ -86,10 +86,10 @@ package struct TopicEntry: Equatable, Sendable {
 
     /// The changes that recreate this entry, each with its original stamp. A snapshot of the registry contains these
     /// changes.
-    package var retold: [(change: TopicChange, stamp: Stamp)] {
+    package var snapshotChanges: [(change: TopicChange, stamp: Stamp)] {
         var changes: [(change: TopicChange, stamp: Stamp)] = []
         if ended > 0 {
-            changes.append((.destroyed(name, generation: ended), .retold))
+            changes.append((.destroyed(name, generation: ended), .snapshotDeletion))
         }
         for generation in generations {
             if let creation = generation.creation {
@@ -210,7 +210,7 @@ package struct Stamp: Hashable, Comparable, Sendable {
     }
 
     /// The stamp that a snapshot uses for all topic deletions, because their original stamps are not kept.
-    package static let retold = Stamp(
+    package static let snapshotDeletion = Stamp(
         time: .zero, origin: Origin(node: NodeID(rawValue: 0), epoch: Epoch(rawValue: 0)))
 
     package static func < (left: Stamp, right: Stamp) -> Bool { (left.time, left.origin) < (right.time, right.origin) }

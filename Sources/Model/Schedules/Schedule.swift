@@ -136,5 +136,5 @@ package struct ScheduleEntry: Equatable, Sendable {
     }
 
     /// The change that recreates this entry.
-    package func retold(id: String) -> ScheduleChange { schedule.map { .created($0) } ?? .removed(id: id) }
+    package func snapshotChange(id: String) -> ScheduleChange { schedule.map { .created($0) } ?? .removed(id: id) }
 }

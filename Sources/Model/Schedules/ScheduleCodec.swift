@@ -43,11 +43,11 @@ extension Schedule {
         case .query(let sql, let parameters):
             writer.u8(1)
             writer.string(sql)
-            writer.run(parameters)
+            writer.lengthPrefixed(parameters)
         case .publish(let topic, let payload, let event, let key):
             writer.u8(key == nil ? 2 : 3)
             writer.string(topic.text)
-            writer.run(payload)
+            writer.lengthPrefixed(payload)
             writer.string(event)
             if let key { writer.string(key) }
         }
@@ -72,10 +72,10 @@ extension Schedule {
         }
         let action: Action
         switch try reader.u8() {
-        case 1: action = .query(sql: try reader.string(), parameters: Array(try reader.run()))
+        case 1: action = .query(sql: try reader.string(), parameters: Array(try reader.lengthPrefixed()))
         case let kind where kind == 2 || kind == 3:
             action = .publish(
-                topic: try reader.topicName(), payload: Array(try reader.run()), event: try reader.string(),
+                topic: try reader.topicName(), payload: Array(try reader.lengthPrefixed()), event: try reader.string(),
                 key: kind == 3 ? try reader.string() : nil)
         default: throw .invalid("schedule action")
         }

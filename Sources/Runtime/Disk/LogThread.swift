@@ -156,7 +156,7 @@ package final class LogThread: Sendable {
     package var hasRoom: Bool { backlog.load(ordering: .relaxed) <= settings.backlogLimit }
 
     /// Skips a range of journal positions whose records no longer exist on any node.
-    package func skip(_ run: AbsentRun) { mailbox.put(.skip(run)) }
+    package func skip(_ run: AbsentRange) { mailbox.put(.skip(run)) }
 
     /// Reads from a topic. `reply` is called on the log thread, once all records that the read covers are appended.
     package func read(_ read: TopicRead, reply: @escaping @Sendable (Result<TopicPage, StorageError>) -> Void) {
@@ -199,7 +199,7 @@ package final class LogThread: Sendable {
     package func repair(_ records: [Record]) { mailbox.put(.repair(records)) }
 
     /// Records the result of asking peers for a damaged range, and writes back the records that have arrived.
-    package func resolve(_ run: AbsentRun, _ outcome: RepairOutcome) { mailbox.put(.resolve(run, outcome)) }
+    package func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) { mailbox.put(.resolve(run, outcome)) }
 
     /// Writes and syncs the queued records, closes the log and joins the threads. Pending reads fail.
     package func close() {
@@ -216,7 +216,7 @@ package final class LogThread: Sendable {
 /// A command for the log thread.
 enum LogCommand: Sendable {
     case append([Sequenced])
-    case skip(AbsentRun)
+    case skip(AbsentRange)
     case read(TopicRead, @Sendable (Result<TopicPage, StorageError>) -> Void)
     case survey(SurveyRead, @Sendable (SurveyPage?) -> Void)
     case statistics([TopicDefinition], @Sendable ([TopicStatistics]) -> Void)
@@ -226,7 +226,7 @@ enum LogCommand: Sendable {
     case endBackup(@Sendable () -> Void)
     case beginRepairs
     case repair([Record])
-    case resolve(AbsentRun, RepairOutcome)
+    case resolve(AbsentRange, RepairOutcome)
     case synced(SyncTicket, StorageError?)
     case compacted(CompactionOutcome)
     case diskRead(DiskRead.Outcome)

@@ -15,7 +15,7 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     /// Passes records recovered from peers to the log.
     func restore(_ records: [Record])
     /// Reports to the log the result of asking peers for a damaged range.
-    func resolve(_ run: AbsentRun, _ outcome: RepairOutcome)
+    func resolve(_ run: AbsentRange, _ outcome: RepairOutcome)
     /// Answers the publishers waiting for `replicated`, up to this local sequence number.
     func reportReplicated(through sequence: UInt64)
     /// Tells every client event loop who joined, left, changed their state, or started or stopped typing.

@@ -21,7 +21,7 @@ extension Engine: ControlPlaneHost {
 
     package func restore(_ records: [Record]) { log.repair(records) }
 
-    package func resolve(_ run: AbsentRun, _ outcome: RepairOutcome) { log.resolve(run, outcome) }
+    package func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) { log.resolve(run, outcome) }
 
     package func reportReplicated(through sequence: UInt64) { loops.reportReplicated(through: sequence) }
 

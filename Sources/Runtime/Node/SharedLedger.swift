@@ -273,12 +273,12 @@ extension Refusal {
 /// The control plane's access to the shared sequencer (``SharedLedger``).
 package final class PeerLedger: ReplicaLedger, Sendable {
     private let shared: SharedLedger
-    private let skipped: @Sendable (AbsentRun) -> Void
+    private let skipped: @Sendable (AbsentRange) -> Void
     package let origin: Origin
 
     /// - Parameter skipped: called with each range of journal positions whose records no longer exist on any node, to
     ///   inform the log.
-    package init(shared: SharedLedger, skipped: @escaping @Sendable (AbsentRun) -> Void) {
+    package init(shared: SharedLedger, skipped: @escaping @Sendable (AbsentRange) -> Void) {
         self.shared = shared
         self.skipped = skipped
         origin = shared.origin
@@ -294,7 +294,7 @@ package final class PeerLedger: ReplicaLedger, Sendable {
         }
     }
 
-    package func skip(_ run: AbsentRun) -> Bool {
+    package func skip(_ run: AbsentRange) -> Bool {
         guard shared.sequence(from: nil, { sequencer, _ in sequencer.skip(run) }) else { return false }
         skipped(run)
         return true

@@ -25,7 +25,7 @@ final class BenchLedger: ReplicaLedger {
         return (taken, sequencer.sequence)
     }
 
-    func skip(_ run: AbsentRun) -> Bool { sequencer.skip(run) }
+    func skip(_ run: AbsentRange) -> Bool { sequencer.skip(run) }
 
     func raise(_ heads: [HighWatermark]) {
         for head in heads { sequencer.raiseHead(of: head.topic, head.partition, to: head.offset, into: &batch) }
@@ -68,7 +68,7 @@ struct LaneEnd {
     var confirmed: [UInt64] = []
     var outdated: [(peer: NodeID, version: UInt8)] = []
     var recovered: [Record] = []
-    var resolved: [(run: AbsentRun, outcome: RepairOutcome)] = []
+    var resolved: [(run: AbsentRange, outcome: RepairOutcome)] = []
 
     /// How often this node requested a new connection.
     var cycles = 0

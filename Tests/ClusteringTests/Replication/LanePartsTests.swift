@@ -105,7 +105,7 @@ struct PeerReadsTests {
 
     private func chunk(next: UInt64, isAtEnd: Bool) -> JournalChunk {
         JournalChunk(
-            items: [.absent(AbsentRun(origin: origin, slot: .system, from: 1, to: 4))], next: next, isAtEnd: isAtEnd,
+            items: [.absent(AbsentRange(origin: origin, slot: .system, from: 1, to: 4))], next: next, isAtEnd: isAtEnd,
             needsSnapshot: false)
     }
 
@@ -129,9 +129,9 @@ struct PeerReadsTests {
     @Test("do not answer a new repair request with the late result for the previous one")
     func replacedRepair() {
         var reads = PeerReads()
-        reads.repair(AbsentRun(origin: origin, slot: .system, from: 7, to: 8))
+        reads.repair(AbsentRange(origin: origin, slot: .system, from: 7, to: 8))
         _ = reads.nextRepair(byteLimit: 1)
-        let run = AbsentRun(origin: origin, slot: .system, from: 2, to: 3)
+        let run = AbsentRange(origin: origin, slot: .system, from: 2, to: 3)
         reads.repair(run)
         #expect(reads.nextRepair(byteLimit: 1) == nil)
         #expect(reads.receiveRepair(chunk(next: 9, isAtEnd: true))?.isEmpty == true)
@@ -142,7 +142,7 @@ struct PeerReadsTests {
     @Test("return only the range that the peer has lost, and mark the end of the answer")
     func repair() throws {
         var reads = PeerReads()
-        let run = AbsentRun(origin: origin, slot: .system, from: 2, to: 3)
+        let run = AbsentRange(origin: origin, slot: .system, from: 2, to: 3)
         reads.repair(run)
         #expect(reads.receiveRepair(chunk(next: 9, isAtEnd: true)) == nil)
         #expect(reads.nextRepair(byteLimit: 1)?.run == run)

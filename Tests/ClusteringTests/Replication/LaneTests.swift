@@ -434,7 +434,7 @@ struct LaneFrameTests {
                     Record(
                         origin: origin, slot: .system, position: 2, time: .zero, seen: 1,
                         body: .departure(DepartureRecord(node: origin.node, name: "one", user: "ann")))),
-                .absent(AbsentRun(origin: origin, slot: .system, from: 2, to: 3)),
+                .absent(AbsentRange(origin: origin, slot: .system, from: 2, to: 3)),
                 .vector(vector), .pull(origin, after: vector.positions(of: origin)), .pulled(origin),
                 .pulse(digest: .max, interest: 1, presence: 2),
                 .interest(base: 1, version: 2, added: [TopicFilter(topic)], removed: [.everything]),

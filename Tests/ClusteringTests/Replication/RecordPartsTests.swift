@@ -52,13 +52,13 @@ struct SyncedRecordsTests {
     func order() {
         var records = SyncedRecords(VersionVector(), through: 10)
         records.append([record(1, sequence: 11), record(2, sequence: 12)], at: .zero)
-        let isSynced = records.skip(AbsentRun(origin: origin, slot: .system, from: 3, to: 5), after: 12)
+        let isSynced = records.skip(AbsentRange(origin: origin, slot: .system, from: 3, to: 5), after: 12)
         #expect(!isSynced && records.vector[origin, .system] == 0 && records.unsyncedBytes > 0)
         records.synced(through: 11, at: .zero)
         #expect(records.vector[origin, .system] == 1 && records.through == 11)
         records.synced(through: 12, at: .zero)
         #expect(records.vector[origin, .system] == 5 && records.unsyncedBytes == 0)
-        let isSyncedAtOnce = records.skip(AbsentRun(origin: origin, slot: .system, from: 6, to: 7), after: 12)
+        let isSyncedAtOnce = records.skip(AbsentRange(origin: origin, slot: .system, from: 6, to: 7), after: 12)
         #expect(isSyncedAtOnce)
         #expect(records.vector[origin, .system] == 7)
     }
@@ -117,9 +117,9 @@ struct EndedRunAgreementTests {
     func complete() {
         var agreement = EndedRunAgreement()
         #expect(compare(&agreement, [second: 7, third: 7], at: 4) && agreement.update(ended, through: 1))
-        #expect(agreement.runs == EndedRuns(level: ended, through: 1))
+        #expect(agreement.runs == EndedRuns(reachableComplete: ended, through: 1))
         #expect(compare(&agreement, [second: 7, third: 7], at: 5) && agreement.update(ended, through: 2))
-        #expect(agreement.runs == EndedRuns(complete: ended, level: ended, through: 2))
+        #expect(agreement.runs == EndedRuns(complete: ended, reachableComplete: ended, through: 2))
         #expect(!compare(&agreement, [second: 7, third: 7], at: 6))
     }
 

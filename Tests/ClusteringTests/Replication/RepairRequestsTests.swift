@@ -9,8 +9,8 @@ struct RepairRequestsTests {
     private let third = NodeID(rawValue: 3)
     private let timeout = Duration.seconds(10)
 
-    private func run(_ positions: ClosedRange<UInt64>) -> AbsentRun {
-        AbsentRun(origin: origin, slot: .system, from: positions.lowerBound, to: positions.upperBound)
+    private func run(_ positions: ClosedRange<UInt64>) -> AbsentRange {
+        AbsentRange(origin: origin, slot: .system, from: positions.lowerBound, to: positions.upperBound)
     }
 
     private func record(_ position: UInt64) -> Record {

@@ -30,8 +30,8 @@ struct RepairTests {
         return bench
     }
 
-    private func run(_ bench: LaneBench, _ positions: ClosedRange<UInt64>) -> AbsentRun {
-        AbsentRun(
+    private func run(_ bench: LaneBench, _ positions: ClosedRange<UInt64>) -> AbsentRange {
+        AbsentRange(
             origin: bench.left.ledger.origin, slot: Slot(of: topic), from: positions.lowerBound,
             to: positions.upperBound)
     }
@@ -90,7 +90,7 @@ struct RepairTests {
     func alone() {
         var end = LaneEnd(node: 7)
         end.write { $0.introduce(name: "alone", at: $1, into: &$2) }
-        let lost = AbsentRun(origin: end.ledger.origin, slot: .system, from: 1, to: 1)
+        let lost = AbsentRange(origin: end.ledger.origin, slot: .system, from: 1, to: 1)
         end.act { $0.repair([lost], in: &$1) }
         #expect(end.resolved.map(\.outcome) == [.settled])
     }

@@ -43,7 +43,7 @@ struct ScanTests {
         items.compactMap { if case .record(let record) = $0, record.slot != .system { record.position } else { nil } }
     }
 
-    private func absent(_ items: [JournalChunk.Item]) -> [AbsentRun] {
+    private func absent(_ items: [JournalChunk.Item]) -> [AbsentRange] {
         items.compactMap { if case .absent(let run) = $0 { run } else { nil } }
     }
 
@@ -100,15 +100,15 @@ struct ScanTests {
         #expect(positions(items) == [29, 30])
         let none = [UInt64](repeating: 0, count: Slot.count)
         #expect(try log.scan(JournalRead(origin: .first, from: 1, after: none, byteLimit: 1 << 20)).needsSnapshot)
-        #expect(absent(items).contains(AbsentRun(origin: .first, slot: Slot(of: .news), from: 1, to: 28)))
-        #expect(absent(items).contains(AbsentRun(origin: .first, slot: .system, from: 1, to: 1)))
+        #expect(absent(items).contains(AbsentRange(origin: .first, slot: Slot(of: .news), from: 1, to: 28)))
+        #expect(absent(items).contains(AbsentRange(origin: .first, slot: .system, from: 1, to: 1)))
     }
 
     @Test("reports the end of a journal as absent if it is gone")
     mutating func absentTail() throws {
         var log = try Log.open(storage).log
         try log.store([author.creation(), author.message()])
-        log.skip(AbsentRun(origin: .first, slot: Slot(of: .news), from: 2, to: 7))
-        #expect(absent(try scan(log)) == [AbsentRun(origin: .first, slot: Slot(of: .news), from: 2, to: 7)])
+        log.skip(AbsentRange(origin: .first, slot: Slot(of: .news), from: 2, to: 7))
+        #expect(absent(try scan(log)) == [AbsentRange(origin: .first, slot: Slot(of: .news), from: 2, to: 7)])
     }
 }

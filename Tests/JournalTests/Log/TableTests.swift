@@ -95,7 +95,7 @@ struct TableTests {
         let chunk = try log.scan(scan)
         #expect(rows(chunk) == 0)
         let absent = chunk.items.compactMap { if case .absent(let run) = $0 { run } else { nil } }
-        #expect(absent == [AbsentRun(origin: .first, slot: Slot(of: .news), from: 1, to: 1)])
+        #expect(absent == [AbsentRange(origin: .first, slot: Slot(of: .news), from: 1, to: 1)])
     }
 
     @Test("is the same after compaction and a restart")

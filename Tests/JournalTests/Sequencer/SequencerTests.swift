@@ -98,7 +98,7 @@ struct SequencerTests {
         #expect(outcome3 == .early)
         let outcome4 = sequencer.admit(message(1, position: 1, seen: 1), at: wall, into: &batch)
         #expect(outcome4 == .early)
-        let outcome5 = sequencer.skip(AbsentRun(origin: peer, slot: .system, from: 1, to: 1))
+        let outcome5 = sequencer.skip(AbsentRange(origin: peer, slot: .system, from: 1, to: 1))
         #expect(outcome5)
         let outcome6 = sequencer.admit(message(1, position: 1, seen: 1), at: wall, into: &batch)
         #expect(outcome6 == .taken)
@@ -113,12 +113,12 @@ struct SequencerTests {
     func absence() throws {
         var (sequencer, _) = try sequencer()
         let slot = Slot(of: topic)
-        let outcome9 = sequencer.skip(AbsentRun(origin: peer, slot: slot, from: 3, to: 5))
+        let outcome9 = sequencer.skip(AbsentRange(origin: peer, slot: slot, from: 3, to: 5))
         #expect(outcome9 == false)
-        let outcome10 = sequencer.skip(AbsentRun(origin: peer, slot: slot, from: 1, to: 5))
+        let outcome10 = sequencer.skip(AbsentRange(origin: peer, slot: slot, from: 1, to: 5))
         #expect(outcome10)
         #expect(sequencer.vector[peer, slot] == 5)
-        let outcome11 = sequencer.skip(AbsentRun(origin: own, slot: .system, from: 1, to: 9))
+        let outcome11 = sequencer.skip(AbsentRange(origin: own, slot: .system, from: 1, to: 9))
         #expect(outcome11 == false)
     }
 

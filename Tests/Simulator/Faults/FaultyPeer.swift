@@ -58,9 +58,9 @@ package struct FaultyPeer {
         MemoryPartition(topic: pick(topics), partition: Partition(origin: origin(), generation: generation()))
     }
 
-    private func run() -> AbsentRun {
+    private func run() -> AbsentRange {
         let (from, to) = (number(), number())
-        return AbsentRun(origin: origin(), slot: slot(), from: min(from, to), to: max(from, to))
+        return AbsentRange(origin: origin(), slot: slot(), from: min(from, to), to: max(from, to))
     }
 
     private func slot() -> Slot { pick([.system, .system] + topics.map { Slot(of: $0) }) }

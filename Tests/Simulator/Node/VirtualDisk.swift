@@ -50,7 +50,7 @@ package final class VirtualDisk {
         scheduleAppend(after: duration(\.appendDelay))
     }
 
-    func skip(_ run: AbsentRun) { log.skip(run) }
+    func skip(_ run: AbsentRange) { log.skip(run) }
 
     /// Starts repairing damage.
     func beginRepairs() {
@@ -71,7 +71,7 @@ package final class VirtualDisk {
     func repair(_ records: [Record]) { log.repair(records) }
 
     /// Stores the peers' answer about a range of missing records, and writes the repairs to the log.
-    func resolve(_ run: AbsentRun, _ outcome: RepairOutcome) {
+    func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) {
         log.resolve(run, outcome)
         writeRepairs()
     }

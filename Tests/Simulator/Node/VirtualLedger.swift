@@ -12,7 +12,7 @@ final class VirtualLedger: ReplicaLedger {
     /// Called with every batch of records, in the order of their local sequence numbers.
     var onBatch: ([Sequenced], _ woken: [Int]) -> Void = { _, _ in }
     /// Called for every skipped range of positions.
-    var onSkip: (AbsentRun) -> Void = { _ in }
+    var onSkip: (AbsentRange) -> Void = { _ in }
     private let clock: () -> WallTime
 
     init(sequencer: Sequencer, loops: Int, wall: @escaping () -> WallTime) {
@@ -33,7 +33,7 @@ final class VirtualLedger: ReplicaLedger {
         return (taken, sequencer.sequence)
     }
 
-    func skip(_ run: AbsentRun) -> Bool {
+    func skip(_ run: AbsentRange) -> Bool {
         let isSkipped = sequencer.skip(run)
         if isSkipped { onSkip(run) }
         return isSkipped

@@ -141,7 +141,7 @@ extension ConsumerRecord {
         writer.duration(expiry)
         writer.optional(will) { $1.encode(into: &$0) }
         writer.list(snapshot.groups) { $0.consumerKey($1) }
-        writer.run(snapshot.progress)
+        writer.lengthPrefixed(snapshot.progress)
     }
 
     init(from reader: inout ByteReader) throws(FormatError) {
@@ -156,7 +156,7 @@ extension ConsumerRecord {
         expiry = try reader.duration()
         will = try reader.flag() ? StoredWill(from: &reader) : nil
         for _ in try reader.listIndices() { snapshot.groups.append(try reader.consumerKey()) }
-        snapshot.progress = Array(try reader.run())
+        snapshot.progress = Array(try reader.lengthPrefixed())
     }
 }
 
@@ -167,7 +167,7 @@ extension StoredWill {
         writer.optional(draft.key) { $0.string($1) }
         for text in [draft.publisher, draft.source, draft.messageID ?? ""] { writer.string(text) }
         writer.optional(draft.timeToLive) { $0.duration($1) }
-        writer.run(draft.payload)
+        writer.lengthPrefixed(draft.payload)
         writer.optional(draft.metadata) { $1.encode(into: &$0) }
         writer.duration(delay)
         writer.varint(UInt64(generation))
@@ -177,7 +177,7 @@ extension StoredWill {
         draft = try Draft(
             topic: reader.topicName(), event: reader.string(), key: reader.flag() ? reader.string() : nil,
             publisher: reader.string(), source: reader.string(), messageID: reader.string(),
-            timeToLive: reader.flag() ? reader.duration() : nil, payload: Array(reader.run()),
+            timeToLive: reader.flag() ? reader.duration() : nil, payload: Array(reader.lengthPrefixed()),
             metadata: reader.flag() ? MessageMetadata.decode(from: &reader) : nil)
         delay = try reader.duration()
         generation = try reader.generation()

@@ -26,7 +26,7 @@ package struct PeerReads {
 
     /// A request for records that the peer has lost.
     private struct Repair {
-        let run: AbsentRun
+        let run: AbsentRange
         var next: UInt64 = 0
         var isReading = false
     }
@@ -50,7 +50,7 @@ package struct PeerReads {
     }
 
     /// Records the peer's request for records that it has lost, replacing its previous request.
-    package mutating func repair(_ run: AbsentRun) {
+    package mutating func repair(_ run: AbsentRange) {
         if repair?.isReading == true { hasStaleRepairRead = true }
         repair = Repair(run: run)
     }

@@ -71,8 +71,8 @@ package struct EndedRunAgreement {
     /// - Returns: whether ``runs`` has changed.
     package mutating func update(_ ended: [NodeID: Epoch], through sequence: UInt64) -> Bool {
         let complete = compared?.isComplete == true ? ended : runs.complete
-        guard complete != runs.complete || ended != runs.level else { return false }
-        runs = EndedRuns(complete: complete, level: ended, through: sequence)
+        guard complete != runs.complete || ended != runs.reachableComplete else { return false }
+        runs = EndedRuns(complete: complete, reachableComplete: ended, through: sequence)
         return true
     }
 }

@@ -2,7 +2,7 @@ import Model
 
 /// A range of positions that this node's log has lost, and what other nodes answered about it.
 struct RepairRequest {
-    let run: AbsentRun
+    let run: AbsentRange
     /// The positions that are still missing, in ascending order.
     private(set) var pieces: [Piece]
     /// When the request was added.
@@ -16,7 +16,7 @@ struct RepairRequest {
         var refused: [NodeID] = []
     }
 
-    init(_ run: AbsentRun, since: MonotonicTime) {
+    init(_ run: AbsentRange, since: MonotonicTime) {
         self.run = run
         self.since = since
         pieces = [Piece(range: run.from...run.to)]
@@ -30,7 +30,7 @@ struct RepairRequest {
     }
 
     /// Notes that a node has sent all the records that it holds in a range.
-    mutating func answered(_ run: AbsentRun, by node: NodeID) {
+    mutating func answered(_ run: AbsentRange, by node: NodeID) {
         for index in pieces.indices.reversed() where pieces[index].range.overlaps(run.from...run.to) {
             guard !pieces[index].refused.contains(node) else { continue }
             let piece = pieces[index]
@@ -52,9 +52,9 @@ struct RepairRequest {
     }
 
     /// The first missing range about which the node has not answered yet.
-    func next(for node: NodeID) -> AbsentRun? {
+    func next(for node: NodeID) -> AbsentRange? {
         guard let piece = pieces.first(where: { !$0.refused.contains(node) }) else { return nil }
-        return AbsentRun(
+        return AbsentRange(
             origin: run.origin, slot: run.slot, from: piece.range.lowerBound, to: piece.range.upperBound)
     }
 

@@ -11,7 +11,7 @@ package struct RepairRequests {
     private var recovered: [Record] = []
     /// The range that each peer was asked for. `at` is the time of the last progress: when the request was sent, or
     /// when the peer last delivered a missing record.
-    private var asked: [NodeID: (run: AbsentRun, at: MonotonicTime)] = [:]
+    private var asked: [NodeID: (run: AbsentRange, at: MonotonicTime)] = [:]
 
     package init() {}
 
@@ -22,7 +22,7 @@ package struct RepairRequests {
     package var isEmpty: Bool { requests.isEmpty }
 
     /// Requests ranges. If a range was requested before, the request starts again.
-    package mutating func add(_ runs: [AbsentRun], at now: MonotonicTime) {
+    package mutating func add(_ runs: [AbsentRange], at now: MonotonicTime) {
         for run in runs {
             requests.removeAll { $0.run == run }
             requests.append(RepairRequest(run, since: now))
@@ -44,7 +44,7 @@ package struct RepairRequests {
     }
 
     /// Notes that a peer has sent all the records that it holds in a range.
-    package mutating func answered(_ run: AbsentRun, by peer: NodeID) {
+    package mutating func answered(_ run: AbsentRange, by peer: NodeID) {
         guard asked[peer]?.run == run else { return }
         asked[peer] = nil
         for index in requests.indices
@@ -75,8 +75,8 @@ package struct RepairRequests {
     ///   - timeout: how long a request waits for unreachable holders before it is reported as unavailable.
     package mutating func removeCompleted(
         holders: [NodeID]?, reachable: [NodeID], timeout: Duration, at now: MonotonicTime
-    ) -> [(run: AbsentRun, outcome: RepairOutcome)] {
-        var outcomes: [(run: AbsentRun, outcome: RepairOutcome)] = []
+    ) -> [(run: AbsentRange, outcome: RepairOutcome)] {
+        var outcomes: [(run: AbsentRange, outcome: RepairOutcome)] = []
         var open: [RepairRequest] = []
         for var request in requests {
             let isOpen = holders.map { request.isOpen(for: $0) } ?? !request.pieces.isEmpty
@@ -103,7 +103,7 @@ package struct RepairRequests {
     ///
     /// Returns nil if the peer has not answered the last request. Also returns nil if no range is left for this peer. A
     /// range is skipped while another peer is being asked for it.
-    package mutating func next(for peer: NodeID, at now: MonotonicTime) -> AbsentRun? {
+    package mutating func next(for peer: NodeID, at now: MonotonicTime) -> AbsentRange? {
         guard asked[peer] == nil else { return nil }
         for request in requests {
             guard let run = request.next(for: peer), !asked.values.contains(where: { $0.run == run }) else { continue }

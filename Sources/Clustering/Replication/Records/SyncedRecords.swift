@@ -12,7 +12,7 @@ package struct SyncedRecords {
     package private(set) var unsyncedBytes = 0
     /// Ranges of positions that no longer exist and are skipped. `vector` advances past a range once the log is synced
     /// up to the `sequence` of that range.
-    private var absent: [(sequence: UInt64, run: AbsentRun)] = []
+    private var absent: [(sequence: UInt64, run: AbsentRange)] = []
     /// Used to detect a stalled disk: the time when the last sync finished. If the disk was idle, this is the time when
     /// new records arrived.
     private var lastSync = MonotonicTime.zero
@@ -37,7 +37,7 @@ package struct SyncedRecords {
     /// Skips positions that no longer exist. This takes effect when everything up to `sequence` is synced.
     ///
     /// - Returns: whether it took effect at once.
-    package mutating func skip(_ run: AbsentRun, after sequence: UInt64) -> Bool {
+    package mutating func skip(_ run: AbsentRange, after sequence: UInt64) -> Bool {
         guard sequence <= through else {
             absent.append((sequence, run))
             return false

@@ -55,7 +55,7 @@ package struct FrameBody {
         writer.truncate(to: start)
         refused.append(size)
         guard case .record(let record) = item, record.position > 0 else { return }
-        let run = AbsentRun(origin: record.origin, slot: record.slot, from: record.position, to: record.position)
+        let run = AbsentRange(origin: record.origin, slot: record.slot, from: record.position, to: record.position)
         LaneItem.absent(run).encode(into: &writer, version: version)
     }
 }

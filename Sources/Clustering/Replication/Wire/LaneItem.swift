@@ -9,7 +9,7 @@ package enum LaneItem: Sendable {
     /// metadata.
     case record(Record)
     /// Positions that no longer exist.
-    case absent(AbsentRun)
+    case absent(AbsentRange)
     /// The last positions that the sender has synced. A node sends them when the peer's digest (a hash of these
     /// positions) differs from its own.
     case vector(VersionVector)
@@ -50,9 +50,9 @@ package enum LaneItem: Sendable {
     /// can decode it.
     case peerMessage(loop: Int, [UInt8])
     /// Requests records that the sender has lost because its log is damaged.
-    case repair(AbsentRun)
+    case repair(AbsentRange)
     /// Ends the answer to a repair request. The sender has sent all the records that it holds in this range.
-    case repaired(AbsentRun)
+    case repaired(AbsentRange)
     /// The time on the sender's clock.
     case clock(WallTime)
     /// Ends a frame and signals that no publisher is waiting for its records. The receiver may sync the records later,

@@ -13,14 +13,14 @@ extension LaneItem {
         case .record(let record):
             if version >= WireVersions.formerRows, let former = record.message?.formerPayload {
                 writer.u8(22)
-                writer.run(former)
+                writer.lengthPrefixed(former)
             } else {
                 writer.u8(2)
             }
             record.encode(into: &writer)
         case .absent(let run):
             writer.u8(3)
-            writer.run(run)
+            writer.absentRange(run)
         case .vector(let vector):
             writer.u8(4)
             vector.encode(into: &writer)
@@ -80,13 +80,13 @@ extension LaneItem {
         case .peerMessage(let loop, let bytes):
             writer.u8(18)
             writer.varint(UInt64(loop))
-            writer.run(bytes)
+            writer.lengthPrefixed(bytes)
         case .repair(let run):
             writer.u8(19)
-            writer.run(run)
+            writer.absentRange(run)
         case .repaired(let run):
             writer.u8(20)
-            writer.run(run)
+            writer.absentRange(run)
         case .clock(let time):
             writer.u8(21)
             writer.varint(UInt64(clamping: time.milliseconds))
@@ -141,11 +141,11 @@ extension LaneItem {
                 version: version, isFirst: flags & 1 != 0, isLast: flags & 2 != 0, try reader.entries())
         case 18:
             let loop = try reader.count(upTo: maximumEntries)
-            return .peerMessage(loop: loop, Array(try reader.run()))
+            return .peerMessage(loop: loop, Array(try reader.lengthPrefixed()))
         case 19: return .repair(try reader.absentRun())
         case 20: return .repaired(try reader.absentRun())
         case 22:
-            let former = Array(try reader.run())
+            let former = Array(try reader.lengthPrefixed())
             let record = try Record.decode(from: &reader)
             guard let message = record.message, message.isRowEnd else { throw .invalid("former value of no row") }
             return .record(record.with(.message(message.withFormer(former))))
@@ -162,7 +162,7 @@ extension ByteWriter {
         u64(origin.epoch.rawValue)
     }
 
-    fileprivate mutating func run(_ run: AbsentRun) {
+    fileprivate mutating func absentRange(_ run: AbsentRange) {
         origin(run.origin)
         u8(run.slot.index)
         varint(run.from)
@@ -191,7 +191,7 @@ extension ByteWriter {
             string(key.connection)
             string(entry.user)
             varint(UInt64(clamping: entry.since.milliseconds))
-            run(entry.state)
+            lengthPrefixed(entry.state)
         case .remove:
             u8(key.scope.kind.rawValue << 1)
             string(key.scope.topic.text)
@@ -206,10 +206,10 @@ extension ByteWriter {
 }
 
 extension ByteReader {
-    fileprivate mutating func absentRun() throws(FormatError) -> AbsentRun {
+    fileprivate mutating func absentRun() throws(FormatError) -> AbsentRange {
         let origin = try origin()
         guard let slot = Slot(index: try u8()) else { throw .invalid("slot") }
-        let run = AbsentRun(origin: origin, slot: slot, from: try ordinal(), to: try ordinal())
+        let run = AbsentRange(origin: origin, slot: slot, from: try ordinal(), to: try ordinal())
         guard run.from >= 1, run.from <= run.to else { throw .invalid("absent run") }
         return run
     }
@@ -236,7 +236,8 @@ extension ByteReader {
         guard head & 1 == 1 else { return .remove(key) }
         let user = try string()
         guard let since = Int64(exactly: try varint()) else { throw .invalid("presence time") }
-        return .set(key, PresenceEntry(user: user, since: WallTime(milliseconds: since), state: Array(try run())))
+        return .set(
+            key, PresenceEntry(user: user, since: WallTime(milliseconds: since), state: Array(try lengthPrefixed())))
     }
 
     fileprivate mutating func changes() throws(FormatError) -> [PresenceChange] {

@@ -106,6 +106,6 @@ extension ByteWriter {
 
     private mutating func write(bytes: [UInt8], as number: UInt64) {
         varint(number << 3 | 2)
-        run(bytes)
+        lengthPrefixed(bytes)
     }
 }

@@ -28,7 +28,7 @@ enum CentrifugoFormat: UInt8 {
         case .eventStream: return EventStreamText.event(fields.json)
         case .protobuf:
             var writer = ByteWriter()
-            writer.run(fields.protobuf)
+            writer.lengthPrefixed(fields.protobuf)
             return writer.bytes
         }
     }
@@ -44,7 +44,9 @@ enum CentrifugoFormat: UInt8 {
         if self == .protobuf {
             var reader = ByteReader(frame)
             while !reader.isAtEnd, parts.count <= Self.commandLimit {
-                do { parts.append(try reader.run()) } catch { throw .invalidMessage("invalid Protobuf: \(error)") }
+                do { parts.append(try reader.lengthPrefixed()) } catch {
+                    throw .invalidMessage("invalid Protobuf: \(error)")
+                }
             }
         } else {
             parts = frame.split(separator: 0x0A, maxSplits: Self.commandLimit)

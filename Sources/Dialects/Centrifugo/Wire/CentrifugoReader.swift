@@ -39,7 +39,7 @@ struct CentrifugoReader {
                 switch tag & 7 {
                 case 0: records.append((tag >> 3, .varint(try reader.varint())))
                 case 1: _ = try reader.u64()
-                case 2: records.append((tag >> 3, .bytes(try reader.run())))
+                case 2: records.append((tag >> 3, .bytes(try reader.lengthPrefixed())))
                 case 5: _ = try reader.u32()
                 case let type: throw .invalid("wire type \(type)")
                 }

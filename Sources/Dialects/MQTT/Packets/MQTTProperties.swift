@@ -86,7 +86,7 @@ struct MQTTProperties: Equatable {
                 fields.mqttField(value.utf8)
             }
         }
-        writer.run(fields.bytes)
+        writer.lengthPrefixed(fields.bytes)
     }
 }
 

@@ -3,14 +3,14 @@ import Model
 extension ByteWriter {
     /// Appends the raw bytes of an array. This is portable because all supported processors are little-endian.
     mutating func array(_ numbers: [some FixedWidthInteger & BitwiseCopyable]) {
-        numbers.withUnsafeBytes { run($0) }
+        numbers.withUnsafeBytes { lengthPrefixed($0) }
     }
 }
 
 extension ByteReader {
     /// Reads what ``ByteWriter/array(_:)`` wrote, with a single copy.
     mutating func array<Number: FixedWidthInteger & BitwiseCopyable>() throws(FormatError) -> [Number] {
-        let bytes = try run()
+        let bytes = try lengthPrefixed()
         let (count, rest) = bytes.count.quotientAndRemainder(dividingBy: MemoryLayout<Number>.stride)
         guard rest == 0 else { throw .invalid("length of an array") }
         return [Number](unsafeUninitializedCapacity: count) { buffer, initialized in

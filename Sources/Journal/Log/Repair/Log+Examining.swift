@@ -176,7 +176,7 @@ private struct JournalPositions {
         if position > lastSeen.position + 1, parts > lastSeen.parts {
             missingRuns.append(
                 Repairs.MissingRange(
-                    run: AbsentRun(origin: origin, slot: slot, from: lastSeen.position + 1, to: position - 1),
+                    run: AbsentRange(origin: origin, slot: slot, from: lastSeen.position + 1, to: position - 1),
                     parts: lastSeen.parts...parts - 1))
         }
         if position > lastSeen.position || last[journal] == nil {

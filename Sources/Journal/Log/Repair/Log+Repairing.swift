@@ -55,7 +55,7 @@ extension Log {
     }
 
     /// Stores the peers' answer for a range of journal positions that this node asked for.
-    package mutating func resolve(_ run: AbsentRun, _ outcome: RepairOutcome) {
+    package mutating func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) {
         for number in repairs.damaged.keys.sorted() {
             for index in repairs.damaged[number]!.missingRuns.indices
             where repairs.damaged[number]!.missingRuns[index].run == run {

@@ -24,7 +24,7 @@ struct Repairs: Sendable {
 
     /// A range of positions in one journal. The records at these positions may have been in damaged parts.
     struct MissingRange: Sendable {
-        let run: AbsentRun
+        let run: AbsentRange
         /// The first and last damaged part that may have contained these positions.
         let parts: ClosedRange<Int>
         var state = State.wanted
@@ -97,7 +97,7 @@ package struct FoundDamage: Sendable {
     package var holes: [LogHole] = []
     /// The journal positions of the records that may have been in the damaged parts. These records must be requested
     /// from peers.
-    package var wanted: [AbsentRun] = []
+    package var wanted: [AbsentRange] = []
 
     package init() {}
 

@@ -1,6 +1,6 @@
 /// A range of positions in one journal whose records no longer exist on any node. The records have expired, were
 /// removed by compaction, or were lost.
-package struct AbsentRun: Equatable, Sendable {
+package struct AbsentRange: Equatable, Sendable {
     package let origin: Origin
     package let slot: Slot
     /// The first and the last position.
