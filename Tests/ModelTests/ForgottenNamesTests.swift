@@ -78,14 +78,14 @@ struct ForgottenNamesTests {
     }
 
     @Test("is the same after it is sent to a new node, or encoded and decoded")
-    func retold() throws {
+    func snapshot() throws {
         for seed in 1...200 as ClosedRange<UInt64> {
             var random = RandomSource(seed: seed)
             let registry = Self.merged(try Self.changes(&random, count: 12) + [.purge(.begun)])
-            let retold =
+            let snapshot =
                 registry.sortedEntries.flatMap(\.snapshotChanges).map { Change.topic($0.change, $0.stamp) }
                 + registry.purges.map { .purge($0) }
-            #expect(Self.merged(retold.shuffled(using: &random)) == registry, "seed \(seed)")
+            #expect(Self.merged(snapshot.shuffled(using: &random)) == registry, "seed \(seed)")
             #expect(registry.purges.allSatisfy { registry.knows($0) }, "seed \(seed)")
             var writer = ByteWriter()
             registry.encode(into: &writer, withDepartures: true, withSchedules: true, withPurges: true)

@@ -49,12 +49,12 @@ struct RegistryTests {
     }
 
     @Test("is the same after a snapshot was sent to a new node")
-    func retold() throws {
+    func snapshot() throws {
         for seed in 1...500 as ClosedRange<UInt64> {
             var random = RandomSource(seed: seed)
             let registry = Self.merged(try Self.changes(&random, count: 10))
-            let retold = registry.sortedEntries.flatMap(\.snapshotChanges).map { ($0.change, $0.stamp) }
-            #expect(Self.merged(retold.shuffled(using: &random)) == registry, "seed \(seed)")
+            let snapshot = registry.sortedEntries.flatMap(\.snapshotChanges).map { ($0.change, $0.stamp) }
+            #expect(Self.merged(snapshot.shuffled(using: &random)) == registry, "seed \(seed)")
         }
     }
 

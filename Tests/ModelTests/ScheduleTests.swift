@@ -217,8 +217,8 @@ struct ScheduleTests {
             let expected = merged(changes)
             #expect(merged(changes.shuffled(using: &random)) == expected, "seed \(seed)")
             #expect(merged(changes + changes) == expected, "seed \(seed): not idempotent")
-            let retold = expected.schedules.map { ($1.snapshotChange(id: $0), $1.stamp) }
-            #expect(merged(retold) == expected, "seed \(seed): not the same when retold")
+            let snapshot = expected.schedules.map { ($1.snapshotChange(id: $0), $1.stamp) }
+            #expect(merged(snapshot) == expected, "seed \(seed): not the same after a snapshot")
             let removed = Set(changes.compactMap { if case .removed(let id) = $0.0 { id } else { nil } })
             #expect(expected.liveSchedules.allSatisfy { !removed.contains($0.id) }, "seed \(seed)")
         }

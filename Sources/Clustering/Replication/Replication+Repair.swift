@@ -78,13 +78,13 @@ extension Replication {
         turn.effects.append(.repair(records))
         // Recovered metadata records must also reach the registry, but the sequencer ignores positions that it has
         // already seen. So set their positions to 0. The sequencer then merges them like the records of a snapshot.
-        let retold = records.filter { $0.slot == .system }.map {
+        let registryChanges = records.filter { $0.slot == .system }.map {
             Record(origin: $0.origin, slot: .system, position: 0, time: $0.time, seen: 0, body: $0.body)
         }
         // Also pass recovered table rows to the sequencer, so that the next write to a row builds on the row's newest
         // version.
         let rows = records.filter { $0.message?.key != nil }
-        if !(retold + rows).isEmpty { _ = turn.ledger.admit(retold + rows) }
+        if !(registryChanges + rows).isEmpty { _ = turn.ledger.admit(registryChanges + rows) }
     }
 
     /// All other nodes that may have records: the cluster members, and the nodes that wrote any known record. The

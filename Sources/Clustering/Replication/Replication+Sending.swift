@@ -224,22 +224,22 @@ extension Replication {
     private static func snapshot(of registry: Registry) -> [LaneItem] {
         var items: [LaneItem] = []
         for (node, member) in registry.members.sorted(by: { $0.key < $1.key }) {
-            items.append(retold(.member(MemberRecord(node: node, name: member.name)), member.stamp))
+            items.append(snapshotItem(.member(MemberRecord(node: node, name: member.name)), member.stamp))
         }
         for (_, departure) in registry.departed.sorted(by: { $0.key < $1.key }) {
-            items.append(retold(.departure(departure.record), departure.stamp))
+            items.append(snapshotItem(.departure(departure.record), departure.stamp))
         }
         for (id, entry) in registry.schedules.sorted(by: { $0.key < $1.key }) {
-            items.append(retold(.schedule(entry.snapshotChange(id: id)), entry.stamp))
+            items.append(snapshotItem(.schedule(entry.snapshotChange(id: id)), entry.stamp))
         }
-        items += registry.purges.map { retold(.purge($0), .snapshotDeletion) }
+        items += registry.purges.map { snapshotItem(.purge($0), .snapshotDeletion) }
         for entry in registry.sortedEntries {
-            for (change, stamp) in entry.snapshotChanges { items.append(retold(.topic(change), stamp)) }
+            for (change, stamp) in entry.snapshotChanges { items.append(snapshotItem(.topic(change), stamp)) }
         }
         return items
     }
 
-    private static func retold(_ body: Record.Body, _ stamp: Stamp) -> LaneItem {
+    private static func snapshotItem(_ body: Record.Body, _ stamp: Stamp) -> LaneItem {
         .record(Record(origin: stamp.origin, slot: .system, position: 0, time: stamp.time, seen: 0, body: body))
     }
 }

@@ -23,8 +23,8 @@ package struct EndedRuns: Equatable, Sendable {
     /// Like ``complete``, but ignores unreachable members. For the runs up to this epoch, this node has the same
     /// records as every member that it can reach.
     package var reachableComplete: [NodeID: Epoch]
-    /// An event loop may use `complete` and `reachableComplete` only after it has delivered all records up to this local sequence
-    /// number.
+    /// An event loop may use `complete` and `reachableComplete` only after it has delivered all records up to this
+    /// local sequence number.
     package var through: UInt64
 
     package init(complete: [NodeID: Epoch] = [:], reachableComplete: [NodeID: Epoch] = [:], through: UInt64 = 0) {
