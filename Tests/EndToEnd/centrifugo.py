@@ -1,4 +1,4 @@
-"""Clients of Centrifugo's protocol for tests: centrifuge-python with recorded events, and a raw one."""
+"""Two test clients for Centrifugo's protocol: centrifuge-python, whose events are recorded, and a raw client."""
 
 import asyncio
 import collections

@@ -19,7 +19,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 BINARY = Path(os.environ.get("TESTED_BINARY", ROOT / ".build/release/roost"))
 
-# The default settings of test nodes. Nodes disconnect their clients within one second when they stop, not five. Long
+# The default settings of test nodes. A stopping node disconnects its clients within one second instead of five. Long
 # timeouts prevent disconnects when the machine is busy.
 SETTINGS = {
     "ROOST_DRAIN_SECONDS": "1", "ROOST_LIMITS_FIRST_MESSAGE_SECONDS": "300", "ROOST_LIMITS_HEAD_SECONDS": "300",
@@ -32,8 +32,10 @@ READY_LIMIT = STOP_LIMIT = AGREE_LIMIT = LIMIT
 
 
 def _fast_folder():
-    """The folder for the nodes' data. It is in memory if there is enough space, because a sync on a disk that many
-    tests share may take longer than a node allows. The runtime tests and Tools/chaos use real disks."""
+    """The folder for the nodes' data. It is in memory if there is enough space.
+
+    On a disk that many tests share, a sync can be so slow that the node refuses messages. The runtime tests and
+    Tools/chaos use real disks."""
     memory = Path("/dev/shm")
     is_roomy = os.access(memory, os.W_OK) and shutil.disk_usage(memory).free > 4 << 30
     return str(memory if is_roomy else tempfile.gettempdir())
@@ -64,7 +66,7 @@ _taken = None
 
 
 def _take(port):
-    """Reserves a port for this process. Returns whether no other test process has it."""
+    """Tries to reserve a port for this process. Returns False if another test process has reserved it."""
     global _taken
     if _taken is None:
         path = Path(tempfile.gettempdir()) / f"roost-test-ports-{os.getuid()}"
@@ -248,19 +250,20 @@ class Cluster:
         """Waits until every running node is connected to the same `count` members, including itself."""
 
         def agreed():
-            # `boot` tells a restarted node from its killed process, which the others may still consider alive.
+            # `boot` distinguishes a restarted node from its old process, which other nodes may still consider alive.
             views = [{(each["id"], each["boot"]) for each in _connected(status)} for status in self._statuses()]
             return all(len(view) == count and view == views[0] for view in views)
 
         eventually(f"every node sees {count} living members", agreed)
 
     def await_equal_vectors(self):
-        """Waits until all running nodes have the same records, including those that were only `accepted`."""
+        """Waits until all running nodes have the same records, including those that are not on disk yet."""
 
         def equal():
             statuses = self._statuses()
             running = {status["node"]["id"] for status in statuses}
-            # A vector counts only synced records. The lag also counts those that no node has synced yet.
+            # `vector` holds a node's log positions, but covers only records on disk. `lag` also counts records that no
+            # node has written to disk yet.
             return all(
                 status["vector"] == statuses[0]["vector"]
                 and running <= {each["id"] for each in _connected(status) if each["lag"] == 0}
@@ -275,7 +278,8 @@ def _connected(status):
 
 
 def living(node):
-    """The members that are alive or only suspected. On a busy machine, any member can be suspected for a moment."""
+    """The members that are alive or only suspected of having failed. On a busy machine, any member can be suspected for
+    a moment."""
     return [each["name"] for each in node.get("/api/v1/cluster")["members"] if each["state"] in ("alive", "suspect")]
 
 

@@ -18,8 +18,8 @@ def pytest_configure(config):
     config.addinivalue_line("markers", "alone: needs the whole machine; Tools/test runs it after all other tests")
 
 
-# The slowest test files, slowest first. They start before all others, so that no worker is still busy with one at the
-# end.
+# The slowest test files, slowest first. They start before all others, so that the run does not end with a long wait for
+# a single file.
 LONGEST = [
     "test_chaos", "test_containers", "test_console", "test_balancers", "test_disk_trouble", "test_slow_consumers",
     "test_hostile", "test_client_library", "test_hostile_minute", "test_drain", "test_client_machine",

@@ -32,8 +32,9 @@ def connection(node):
 
 
 def narrow_connection(node):
-    """A connection with Ethernet's segment size. The node's send buffer grows with this size, so it is full after far
-    less output than with the 64 KiB of loopback."""
+    """Opens a connection with the TCP segment size of Ethernet, instead of the 64 KiB of loopback.
+
+    Smaller segments give the node a smaller send buffer, so a test needs far less output to fill it."""
     wire = socket.socket()
     wire.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1_460)
     wire.settimeout(LIMIT)
@@ -110,9 +111,9 @@ def raise_own_limit():
 class Crowd:
     """Many sockets that share one epoll.
 
-    Each socket has a generator `talk`. It is sent the received bytes (b"" at the end of the connection), and yields the
-    bytes to send, or None. When it returns, the socket is done. The socket stays open unless the generator returns
-    "close"."""
+    Each socket is driven by a generator, `talk`. The generator receives the incoming bytes (b"" at the end of the
+    connection), and yields the bytes to send, or None. When the generator returns, the socket stays open, unless the
+    return value is "close"."""
 
     def __init__(self, node, small_buffers=False):
         self.node = node

@@ -84,7 +84,8 @@ class Events:
         return event["data"]
 
     def await_start(self, within=LIMIT):
-        """Waits for the first id. All messages that are published after it arrive."""
+        """Waits for the first event id of the stream. The stream delivers every message that is published
+        afterwards."""
         ident, data = self._taken.get(timeout=within)
         assert ident and data is None, (ident, data)
         self.last_id = ident

@@ -89,11 +89,10 @@ def _python(python, arguments, **options):
 
 
 def run(python, url, chosen, folder):
-    """Runs cases against an echo endpoint and returns the results by case. `chosen` is the name of a set, or patterns
-    such as `1.*,7.7.1`.
+    """Runs cases against an echo endpoint and returns the results by case.
 
-    Some cases allow the server only one second, which may be too short on a busy machine. Failed cases are therefore
-    repeated without the others."""
+    `chosen` is the name of a set, or patterns such as `1.*,7.7.1`. Some cases allow the server only one second, which
+    may be too short on a busy machine. The cases that fail are therefore run again."""
     results = _run(python, url, *(SETS.get(chosen) or (chosen.split(","), [])), folder)
     for number in range(1, TRIES):
         bad = [case for case, result in results.items() if is_bad(case, result)]
@@ -137,7 +136,8 @@ def is_bad(case, result):
 
 
 def findings(results):
-    """The cases that did not simply pass, in order, each with its result and whether it is a failure."""
+    """The cases whose result is not a plain pass, in order. Each comes with its result and whether that counts as a
+    failure."""
     plain = {"OK", "INFORMATIONAL"}
     return [
         (case, f"{result['behavior']}, close {result['behaviorClose']}", is_bad(case, result))

@@ -32,7 +32,7 @@ ENDPOINTS = {
     "/events": ("stream", 3), "HTTP": ("request", 8),
 }  # fmt: skip
 CLIENTS = 8
-# How many connections each client keeps open, unread or partly read, while it opens new ones.
+# How many old connections each client keeps open while it opens new ones. It no longer reads from the old ones.
 KEPT = 12
 
 
@@ -158,8 +158,8 @@ class Client(threading.Thread):
                 raise ConnectionError
 
     def _leave(self, wire):
-        """Ends the connection while requests are in flight: with a reset, a close frame or a half-close, or keeps it
-        open for later."""
+        """Leaves the connection while requests are in flight. Sends a reset, a close frame or a half-close, or keeps
+        the connection open."""
         end = self.chance.choice(["reset", "reset", "close", "half", "keep", "keep"])
         if end == "reset":
             return reset(wire)

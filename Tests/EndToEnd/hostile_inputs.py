@@ -123,8 +123,8 @@ class Known:
 
 
 class Inputs:
-    """Generates random input with `chance`, a random.Random. If it has the node's `secret`, it creates tokens of normal
-    users."""
+    """Generates random input with `chance`, a random.Random. Given the node's `secret`, it also creates tokens for
+    normal users."""
 
     def __init__(self, known, chance, secret=None):
         # The first bytes that the node sent on the current connection.
@@ -136,7 +136,7 @@ class Inputs:
         return self.chance.random() < share
 
     def one(self, *choices):
-        """Returns one of these values. If it is a function, returns its result."""
+        """Picks one of these values at random. If the value is a function, calls it and returns the result."""
         chosen = self.chance.choice(choices)
         return chosen() if callable(chosen) else chosen
 
@@ -162,7 +162,7 @@ class Inputs:
         return self.chance.choice(TOPICS) if self.often(0.8) else self.one(*ODD_NAMES, *FILTERS, self.text)
 
     def topics(self):
-        """A name or filter, or several as text or list. Sometimes ten thousand."""
+        """One or more topic names or filters, as text or as a list. Sometimes there are ten thousand."""
         if self.often(0.7):
             return self.topic()
         start, count = self.chance.randrange(1 << 30), 10_000 if self.often(0.05) else self.chance.randrange(120)
@@ -314,7 +314,8 @@ class Inputs:
         return written({**frame, "type": self.chance.choice(kinds)})
 
     def pusher(self):
-        """An event for the development app. Most signatures are valid, so that the input gets past them."""
+        """A Pusher event for the development app. Most signatures are valid, so that the input passes the signature
+        check."""
         socket_id = b"".join(re.findall(rb"socket_id\D+([\d.]+)", self.greeting)).decode()
         kind = self.chance.choice(["", "private-", "presence-", "cache-", "presence-cache-", "#server-to-user-"])
         name = self.chance.choice("ab") if self.often(0.9) else str(self.text())

@@ -78,7 +78,7 @@ class Program:
         print(line, file=self.process.stdin, flush=True)
 
     def poll(self):
-        """Reads the available output without waiting. Returns False, so that it can be combined with `or`."""
+        """Reads the available output without waiting. Always returns False, for use in `condition or poll()`."""
         while not self._lines.empty():
             if (line := self._lines.get()) is not None:
                 self._record(line)

@@ -122,8 +122,10 @@ class Live:
         return self.ask("publish", topicName=topic, message=message, **attributes)
 
     def replicate(self, topic, message, **attributes):
-        """Publishes until a majority of nodes has the message. Like every client library, it publishes again with the
-        same id if the node could not tell in time, which happens on a busy machine."""
+        """Publishes a message and waits until a majority of nodes has it.
+
+        On a busy machine, the node may not confirm the replication in time. This method then retries with the same
+        message id, as the client libraries do."""
         attributes = {"messageId": str(uuid.uuid4()), "ack": "replicated"} | attributes
         deadline = time.monotonic() + LIMIT
         while True:
@@ -152,8 +154,8 @@ class Live:
         return messages
 
     def event(self, within=LIMIT):
-        """Returns the next message and moves the cursor. Fails on a gap, and if an offset is skipped without a gap
-        event."""
+        """Returns the next message and advances the cursor. Fails if the node reports a gap, or skips an offset without
+        reporting it."""
         while True:
             frame = self._take(self.events, within, "an event")
             place = self.cursor.setdefault(frame["topic"], {})

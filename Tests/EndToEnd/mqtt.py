@@ -134,7 +134,8 @@ class Client:
         return Message(topic, rest, qos, bool(first & 1), bool(first & 8), id, properties)
 
     def expect(self, wanted):
-        """Returns the body of the next packet that is not a PUBLISH. Keeps messages for `message`."""
+        """Returns the body of the next packet that is not a PUBLISH. PUBLISH packets are queued for the method
+        `message`."""
         while True:
             first, body = self.read()
             if not isinstance(body, Message):
@@ -153,7 +154,7 @@ class Client:
         return self.expect(0x90)[-1]
 
     def publish(self, topic, payload, qos=1, **options):
-        """Completes the exchange. Returns the reason code."""
+        """Publishes a message, and exchanges the acknowledgements that its QoS requires. Returns the reason code."""
         self.send(self.packets.publish(topic, payload, qos, **options))
         code = int.from_bytes(self.expect(PUBACK if qos == 1 else PUBREC)[2:3]) if qos else 0
         if qos == 2 and not code:

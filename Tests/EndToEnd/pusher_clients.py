@@ -41,7 +41,8 @@ class Socket:
         return json.loads(self.socket.recv(LIMIT))
 
     def expect(self, event):
-        """Returns the data of the next frame, which must be this event. Only errors are not encoded twice."""
+        """Returns the data of the next frame, which must be this event. Pusher sends the data as a JSON string inside
+        the JSON frame, except in errors."""
         frame = self.frame()
         assert frame["event"] == event, frame
         return frame["data"] if event.endswith("error") else json.loads(frame.get("data", "null"))

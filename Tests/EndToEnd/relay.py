@@ -1,4 +1,4 @@
-"""A TCP proxy in front of a node's bus that can stop the traffic from its peers."""
+"""A TCP proxy that can hold back the traffic that a node receives from its peers on the bus port."""
 
 import socket
 import threading

@@ -7,7 +7,7 @@ from javascript import FIXTURES
 
 DOCUMENT = (FIXTURES / "rustydb-websocket-integration.md").read_text()
 
-# JSON blocks in the document that describe messages and are not messages. Their types list the alternatives.
+# JSON blocks in the document that only describe the format of messages. Their `type` lists all possible values.
 NOT_MESSAGES = ["query|subscribe|unsubscribe|ping|auth", "data|error|pong|auth_success|auth_error"]
 
 

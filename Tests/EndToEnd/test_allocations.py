@@ -18,7 +18,7 @@ PUBLISHES = 2_000
 CONNECTIONS = 5_000
 
 pytestmark = [
-    pytest.mark.alone,  # on a busy machine, more messages share one tick or fewer do, which changes the count
+    pytest.mark.alone,  # other tests would change the node's batch sizes, and thus the count
     pytest.mark.skipif(not shutil.which("cc"), reason="counting allocations needs a C compiler (cc)"),
 ]
 
@@ -72,8 +72,8 @@ def allocations_of_messages(counted, subscribers, in_flight):
     return (cost(PUBLISHES + 1) - few) / PUBLISHES
 
 
-# On a busy machine, a tick handles fewer messages, so each message needs more allocations. One run below the thresholds
-# is enough.
+# On a busy machine, the node handles messages in smaller batches, which needs more allocations per message. So the test
+# passes if one of this many runs is below the thresholds.
 TRIES = 5
 
 
@@ -95,7 +95,8 @@ def test_allocations_for_each_publish_and_delivery_stay_below_the_thresholds(cou
 
 
 def growth_per_connection(node, measure):
-    """How much `measure()` grows for each client that connects and subscribes. Closing does not count."""
+    """How much `measure()` grows for each client that connects and subscribes. It is measured before the clients
+    disconnect."""
     command = [str(BINARY), "bench", "idle", "--url", node.url, "--subscribers", str(CONNECTIONS), "--at-once", "128",
                "--seconds", "300"]  # fmt: skip
     # The first connection initializes the libraries.
@@ -125,6 +126,7 @@ def test_the_memory_of_an_idle_connection_stays_below_the_threshold(monkeypatch)
 
 
 def test_allocations_are_counted(counted):
-    """Starting a node allocates thousands of times. If the count is lower, the library was not loaded."""
+    """A node makes thousands of allocations when it starts. A lower count means that the counting library was not
+    loaded."""
     _, count = counted
     assert count() > 1_000

@@ -14,7 +14,7 @@ AUDIT = "/api/v1/topics/$audit"
 
 
 def recorded(asked, /, **wanted):
-    """The recorded actions, oldest first. Returns only those that have the `wanted` members."""
+    """The recorded actions, oldest first. Returns only those whose fields match `wanted`."""
     status, answer = asked.call("GET", f"{AUDIT}/messages?limit=1000&since=beginning")[:2]
     records = [each["data"] for each in answer["data"]["messages"]] if status == 200 else []
     return [each for each in records if wanted.items() <= each.items()]

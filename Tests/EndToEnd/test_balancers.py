@@ -137,14 +137,14 @@ class Proxy:
 
     def connect_client(self, token):
         # With TLS 1.3, the session tickets arrive after the handshake. One thread reads them while another writes the
-        # request, and in about one of some hundred runs Python's TLS then loses the request.
+        # request. Python's TLS then loses the request, about once in a few hundred runs.
         return Live(self, token, ssl=self.authority.context(ssl.TLSVersion.TLSv1_2))
 
     def live(self, token):
         return closing(self.connect_client(token))
 
     def places(self, token, count=6):
-        """The nodes that accept `count` new WebSockets."""
+        """Opens `count` WebSockets through the proxy, and returns the nodes that they reached."""
         found = set()
         for _ in range(count):
             with self.live(token) as client:
@@ -359,7 +359,8 @@ def test_requests_succeed_while_nodes_are_drained_killed_and_restarted(proxy, no
 
 
 def test_a_rolling_upgrade_under_load_neither_loses_nor_repeats_messages(proxy, nodes):
-    """Clients only know the proxy. All nodes start with the previous wire version and are upgraded one by one."""
+    """Clients know only the proxy. All nodes start with the previous version of the cluster protocol, and are upgraded
+    one by one."""
     root = token("root", roles=["admin"])
 
     def restart(node, environment):

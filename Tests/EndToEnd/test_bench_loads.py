@@ -1,4 +1,5 @@
-"""The loads of Tools/bench run against a node and the reference in C. The measured values are not checked."""
+"""Checks that the loads of Tools/bench run against a node and against the reference server in C. The measured values
+are not checked."""
 
 import os
 import re

@@ -1,4 +1,5 @@
-"""Tests the remaining time that `Tools/up` and `Tools/test` show during the first build, against a recorded build."""
+"""Uses a recorded build to test the estimate of the remaining time that `Tools/up` and `Tools/test` show during the
+first build."""
 
 import subprocess
 

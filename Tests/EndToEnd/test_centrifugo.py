@@ -435,7 +435,8 @@ def test_a_single_node_recovers_its_clients_after_a_crash(tmp_path, raw):
         node.kill()
         publish(node.start(), "a", 3)
         assert data_of(raw(node, "ann").recover("a", position)) == [2, 3]
-        # This client saw publications that the crash lost. Their offsets now belong to others.
+        # Simulates a client that saw publications that were lost in the crash. Newer publications have reused their
+        # offsets.
         ann = raw(node, "ann")
         assert data_of(ann.recover("a", {**position, "offset": 3})) == [3]
         node.process.terminate()
@@ -450,8 +451,9 @@ def test_every_position_of_a_dead_node_recovers_exactly(nodes, raw, name):
         list(pool.map(lambda index: publish_all(nodes[index], name, range(index, 60, 3)), range(3)))
     received = [ann.push()["pub"] for _ in range(60)]
     assert [each["offset"] for each in received] == list(range(1, 61))
-    # A loop reports the order at most 5 ms later. Two round trips show that it has run its timers since, and the next
-    # record follows the report to the other nodes.
+    # The other nodes must learn in which order this node delivered the publications. Its event loop reports the order
+    # within 5 ms. After two round trips, the loop has certainly run its timers. One more record is then replicated
+    # behind the report, so a node that has this record also has the report.
     time.sleep(0.01)
     for _ in range(2):
         ann.ask("presence_stats", channel=name)

@@ -43,15 +43,15 @@ def chaos(*words):
 
 
 def test_five_minutes_of_mixed_faults_violate_no_guarantee():
-    # The seed is fixed, so that results of different changes can be compared; Tools/chaos uses random ones. Nothing is
-    # timed. Jobs, requests and schedules are excluded, because their checks assume that a node without a fault reacts
-    # within seconds. On a busy machine, it does not.
+    # The seed is fixed, so that results can be compared between commits. Reaction times are not checked. Jobs, requests
+    # and schedules are excluded: their checks assume that a healthy node reacts within seconds, which is not true on a
+    # busy machine.
     code, output = chaos("--minutes", str(MINUTES), "--seed", MIXED_SEED, "--untimed", "--features", "tables,presence")
     assert code == 0, output
 
 
 def test_the_check_notices_disks_that_do_not_sync():
-    """With such disks, a node acknowledges messages before they are on disk. This shows that the check can fail."""
+    """Shows that the check can fail: if disks ignore syncs, a node acknowledges messages before they are on disk."""
     code, output = chaos("--minutes", "0.5", "--seed", LYING_SEED, "--faults", "power", "--lying-disks", "--features", "none")
     assert code == 1 and "acknowledged messages" in output and "lost" in output, output
     assert f"--seed {LYING_SEED}" in output and "the evidence (logs, records, data) is in " in output, output
@@ -347,7 +347,8 @@ def test_the_check_of_requests_finds_requests_that_never_end_or_time_out_beside_
 
 @pytest.fixture
 def fired():
-    """A schedule that was due every second from 1,000 to 1,019, and the firings that every node reports."""
+    """A schedule that was due every second from time 1,000 to time 1,019, and the executions that every node
+    reports."""
     schedules = Schedules()
     schedules.first_due, schedules.removed = 1_000.0, 1_020.0
     dues = [float(due) for due in range(1_000, 1_020)]

@@ -25,7 +25,7 @@ def shims(tmp_path_factory):
 
 
 class Worst:
-    """A replacement for `random` that loses everything that was not synced."""
+    """A replacement for `random` that always makes the worst choice: all data that was not synced is lost."""
 
     def choice(self, options):
         return options[0]

@@ -437,7 +437,8 @@ def test_node_addresses_have_the_same_formats_as_in_other_clients(node, script):
     assert program.of("nodes") == [[f"{node.url}/live"]] * 3
 
 
-# Invalid calls of the client, and words that the error message must contain: the mistake and the correct form.
+# Invalid calls to the client. Each comes with words that its error message must contain, which name the mistake and the
+# correct form.
 WRONG = {
     "new Roost()": ["not an address", "ws://localhost:6336"],
     "new Roost({ nodes: [] })": ["not an address", "ws://localhost:6336"],
@@ -609,7 +610,7 @@ def test_acks_and_replies_for_a_lost_connection_are_not_sent_to_the_next_node(fr
 
 
 def test_the_client_tries_the_next_node_if_a_socket_reports_an_error_and_no_close(node, script):
-    """The WebSocket of Node 22 does this if it cannot connect."""
+    """In Node.js 22, a WebSocket that cannot connect reports an error but no `close` event."""
     program = script([node], """
         class WithoutClose extends WebSocket {
           set onclose(listener) {}

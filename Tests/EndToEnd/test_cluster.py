@@ -84,12 +84,12 @@ def test_a_deleted_topic_whose_name_is_forgotten_stays_deleted(fresh_three, conn
     c.stop()
     assert a.call("DELETE", f"/api/v1/topics/{topic}")[0] == 200
     assert a.call("POST", "/api/v1/cluster/purge")[1]["data"] == {"forgotten": 1}
-    # It has the topic on its disk, and learns only now that it was deleted.
+    # Node c still has the topic on its disk, and learns only now that the topic was deleted.
     c.start()
     eventually("the topic is gone", lambda: c.call("GET", f"/api/v1/topics/{topic}")[0] == 404)
     assert c.call("POST", "/api/v1/cluster/purge")[1]["data"] == {"forgotten": 1}
     fresh_three.await_equal_vectors()
-    # A node that was killed reads the old creation in its log again.
+    # After a kill, node b replays its log, which still contains the creation of the topic.
     b.kill()
     b.start()
     assert b.call("GET", f"/api/v1/topics/{topic}")[0] == 404

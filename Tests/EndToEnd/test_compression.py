@@ -188,7 +188,7 @@ def test_a_client_with_a_small_window_can_subscribe(node, connect_client, topic)
 def bomb():
     """512 MiB of zeros, compressed to half a MiB."""
     compressor = zlib.compressobj(wbits=-15)
-    # After a full flush, equal input produces equal output, so one part can be repeated.
+    # After a full flush, the same input always produces the same output, so one compressed part can be repeated.
     part = compressor.compress(bytes(MEBIBYTE)) + compressor.flush(zlib.Z_FULL_FLUSH)
     return (part * 512).removesuffix(b"\x00\x00\xff\xff")
 

@@ -68,7 +68,7 @@ def test_disconnecting_one_client_does_not_affect_others(guarded, connect_client
     assert gone.value.code == 1008
     eventually("it is no longer listed", lambda: not listed(guarded, "user=ended"))
     assert other.ask("list-topic")
-    # The next client may reuse its slot, but gets a different id.
+    # The node may store the next client in place of the old one, but must give it a different id.
     connect_client(guarded, token("next", roles=["user"]))
     for number in (connection["id"], "0-4294967295-1", "9-0-0", "x"):
         status, answer = guarded.call("DELETE", f"{PATH}/{number}")

@@ -1,5 +1,5 @@
-"""Tests durable consumers at `/live`: they keep their place and their unacknowledged messages when they move to another
-node, also if their node is killed."""
+"""Tests durable consumers at `/live`. A consumer keeps its position and its unacknowledged messages when it moves to
+another node, even if its old node was killed."""
 
 import json
 import signal
@@ -181,7 +181,7 @@ def test_users_cannot_reach_each_other_s_consumers_or_topics(guarded, consumer, 
     ann.publish(private, "secret")
     ann.publish(public, "hello")
     assert bob.process(2) == ["hello", "hello"]
-    # The group has kept the message for a member that may have it.
+    # The group has kept the private message for a member that is allowed to read it.
     ann.consume(f"{topic}/+", group="g")
     assert ann.process(1) == ["secret"]
     bob.expect_nothing_more()
@@ -220,7 +220,7 @@ def test_a_group_keeps_messages_for_a_member_that_is_away(three, connect_client,
 
 
 class ExactlyOnceReceiver:
-    """Recognizes repeats only by their delivery numbers, as the protocol prescribes."""
+    """Detects duplicates only by their delivery numbers, as the protocol prescribes."""
 
     def __init__(self):
         self.data, self.unreleased = [], set()
@@ -257,7 +257,7 @@ def test_exactly_once_holds_while_each_node_is_killed(fresh_three, connect_clien
         publish_all(connect_client(node), "orders", range(index * 1_000, (index + 1) * 1_000))
         receiver.receive(node, index * 1_000 + 500, then=node.kill)
         receiver.receive(fresh_three[index - 1], index * 1_000 + 700)
-        # The restarted node has an outdated record, and must not resume from it.
+        # The restarted node has an outdated copy of the consumer's state, and must not resume from that copy.
         receiver.receive(node.start(), index * 1_000 + 900)
         fresh_three.await_members(3)
     receiver.receive(fresh_three[0], 3_000)

@@ -1,5 +1,5 @@
 """Validates the files of Cluster/container and Cluster/kubernetes against their schemas, and runs their containers
-without an engine."""
+without Docker or Kubernetes."""
 
 import base64
 import json
@@ -214,8 +214,8 @@ class Pods:
         self.addresses = {f"roost-{number}": network.address(place) for number, place in enumerate(network.names)}
         assert len(self.addresses) == self.set["replicas"]
         service = manifests["Service", self.set["serviceName"]]["spec"]
-        # By default, DNS lists only ready pods. A new cluster would never start, because no node is ready before it
-        # finds another.
+        # By default, DNS lists only ready pods. A new cluster would then never start, because a node becomes ready only
+        # after it has found another node.
         assert service["clusterIP"] == "None" and service["publishNotReadyAddresses"]
         assert service["selector"].items() <= self.set["template"]["metadata"]["labels"].items()
         self.hosts = hosts(folder, {self.set["serviceName"]: self.addresses.values()})

@@ -79,7 +79,7 @@ def test_both_sides_log_a_wrong_cluster_key_or_name(tmp_path, wrong):
 
 def test_an_unreachable_bus_port_is_logged(tmp_path):
     with Cluster(2) as cluster:
-        # The node advertises an address where its gossip port is reachable, but not its bus port.
+        # The node advertises an address at which other nodes can reach its gossip port, but not its bus port.
         deaf = Node("deaf", tmp_path, "--cluster-key-file", str(cluster.key), "--join", cluster[0].gossip)
         port = free_port()
         deaf.gossip = f"0.0.0.0:{port}"

@@ -147,7 +147,8 @@ def test_a_node_refuses_messages_after_a_failed_sync_until_it_restarts(troubled,
     disk.set_fault("sync-error")
     eventually("publishes are refused", lambda: "failed to sync" in (here.publish() or ""))
     disk.set_fault("ok")
-    # After a failed sync, nobody knows which data the kernel has kept. So a working disk is not enough.
+    # After a failed sync, nobody knows which data the kernel has kept. So the node must keep refusing messages even
+    # when the disk works again.
     for _ in range(3):
         assert "failed to sync" in here.publish()
     status, sentence = a.call("GET", "/readyz")
@@ -184,8 +185,8 @@ def test_a_node_with_a_full_disk_does_not_acknowledge_replicated_messages(troubl
 
 @pytest.fixture
 def small_disk():
-    """A node with a data directory of 8 MiB that survives restarts. Also returns the command prefix that gives other
-    commands access to it."""
+    """A node whose data directory holds only 8 MiB and survives restarts. Also returns a command prefix with which
+    other commands can access the directory."""
     if os.geteuid() != 0:
         pytest.skip("mounting a file system needs root")
     cluster = Cluster(1)

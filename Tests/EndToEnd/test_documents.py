@@ -1,7 +1,7 @@
-"""Checks that every JSON example in the documents of the five APIs is tested.
+"""Checks that every JSON example is tested in the documents of RustyDB, NewLoom, SQLatte, Lenses and Daptin.
 
-Other tests send the examples unchanged: test_rustydb, test_graphql, test_newloom, test_sqlatte, and test_sql for
-Lenses' program. This module sends those of Daptin, and checks the statistics of Lenses."""
+This module sends Daptin's examples, and checks Lenses' statistics. The other examples are sent unchanged by
+test_rustydb, test_graphql, test_newloom, test_sqlatte and test_sql (Lenses' program)."""
 
 import json
 import re
@@ -66,7 +66,7 @@ def test_every_message_of_daptins_document_works_unchanged(node, connect_client)
     answers = []
     for text in sent:
         client.send(text)
-        # There is one response for each topic. A publish without an id has none.
+        # There is one response for each topic. A publish request without an id gets no response.
         method, attributes = json.loads(text)["method"], json.loads(text)["attributes"]
         if method != "new-message":
             answers += [client.other() for _ in str(attributes.get("topicName", "")).split(",")]

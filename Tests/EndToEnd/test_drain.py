@@ -95,7 +95,8 @@ def test_clients_that_have_not_moved_stay_after_an_undo(two, connect_client, top
         return count_connected()
 
     remaining = eventually("the undo comes within the window", drain_and_undo)
-    # A request that nobody answers times out after the window, by the same clock that would move the clients.
+    # Waits until the 3 s of the drain have passed on the node's own clock: nobody answers this request, so it times out
+    # after 3 s.
     caller = connect_client(a)
     caller.create(topic)
     connect_client(a).subscribe(topic, respond=True)

@@ -111,8 +111,8 @@ class SocketEndpoint:
 class NewLoomEndpoint(SocketEndpoint):
     def __init__(self, node, secret=None):
         super().__init__(node, "/ws/chat/", secret)
-        # There is no response to a subscription. The responses to later requests show whether an error came before
-        # them.
+        # This protocol does not confirm subscriptions. To detect an error, the test sends another request and checks
+        # what arrives before its response.
         self.send({"type": "typing", "chat_id": "nobody-types-here", "is_typing": False})
         self.is_refused()
         self.can_follow = True
@@ -124,7 +124,8 @@ class NewLoomEndpoint(SocketEndpoint):
         return frame
 
     def is_refused(self):
-        """Whether an error arrives before that of a request that always fails."""
+        """Whether the previous request was refused. Sends a request that always fails, and checks whether another error
+        arrives first."""
         self.send({"type": "status", "chat_id": "nobody-made-this", "message_id": "m", "status": "read"})
         frame = self.until(lambda frame: frame.get("type") != "message")
         if "nobody-made-this" in frame["message"]:

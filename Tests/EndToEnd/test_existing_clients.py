@@ -1,5 +1,5 @@
-"""Tests existing clients of the five supported APIs, and habits of other brokers' clients. Only the host and the token
-are changed."""
+"""Tests existing clients of the five supported APIs, and behaviour that is typical of other brokers' clients. Only the
+host and the token are changed."""
 
 import http.client
 import json

@@ -176,7 +176,7 @@ def test_a_killed_node_costs_no_subscriber_a_message(fresh_three, connect_client
     victim.start()
     for each in publishers:
         each.finish()
-    # No subscriber can finish before the kill, however fast the publishers are.
+    # Subscribers also wait for this message, so none can finish before the kill, however fast the publishers are.
     connect_client(victim).replicate(topic, {"by": "last", "n": 0})
     wanted = {("first", 0), ("last", 0)} | {pair for each in publishers for pair in each.acked}
     assert len(wanted) == 3 * count + 2

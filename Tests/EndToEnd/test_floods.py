@@ -158,7 +158,7 @@ def test_a_client_that_does_not_read_presence_events_is_disconnected(node):
                 busy.say("set-presence", topicName="rooms/1", state=f"{number:1000}", id=number)
                 if number % 50 == 0:
                     busy.answer(number)
-                    # A single user may not change its state this often.
+                    # Switches to another user, because a single user may not change its presence state this often.
                     busy.say("auth", token=token(str(number), ["user"]) if number < 12_000 else ANN, id="auth")
                     busy.answer("auth")
             assert [each["user"] for each in node.get("/api/v1/connections")["data"]["connections"]] == ["ann"]
@@ -309,7 +309,8 @@ def test_a_congested_client_gets_its_replies_before_it_is_moved(node, connect_cl
         wire.answer("first")
         publisher.ask_for(24, "publish", topicName=["news"] * 24, message=LARGE)
         wire.say("publish", topicName="orders", message=1, ack="accepted", id="kept")
-        # The cursor in this reply would make the client skip the messages that are dropped.
+        # The node must drop this reply along with the queued messages. Otherwise the cursor in the reply would make the
+        # client skip those messages.
         wire.say("subscribe", **subscribe, id="dropped")
         wire.say("publish", topicName="orders", message=2)
         publisher.take(2)

@@ -1,5 +1,5 @@
-"""Tests queue groups: each message goes to one member on any node. Unacknowledged messages go to another member, and
-finally to the dead letters. If a node dies, another one takes over its messages."""
+"""Tests queue groups: each message goes to one member on any node. An unacknowledged message goes to another member,
+and finally becomes a dead letter. If a node dies, another node takes over its messages."""
 
 import subprocess
 import threading
@@ -78,7 +78,7 @@ def test_each_message_goes_to_one_member_of_each_group_on_any_node(three, connec
     for group in (first, second):
         eventually("all messages were delivered", lambda: sum(len(worker.got) for worker in group) >= 150)
         assert Counter(str(data) for worker in group for data in worker.data) == expected
-    # Members on the publisher's node come first, so no message left its node.
+    # A group prefers members on the publisher's node, so no message was sent to another node.
     for node in range(3):
         near = [data for worker in first[2 * node : 2 * node + 2] for data in worker.data]
         assert {data[0] for data in near} == {node} and len(near) == 50
@@ -156,7 +156,7 @@ def test_dead_letters_have_the_current_permission_of_their_topic(tmp_path, conne
         eventually("the first message is a dead letter", lambda: numbers(reader) == [1])
         subscribe_when_known(reader, letters, since="beginning")
         assert reader.event()["data"]["data"] == 1
-        # From now on, only the owner can read the topic. The permission of the dead letters' own topic does not change.
+        # From now on, only the owner can read the original topic. The topic that holds the dead letters is not changed.
         assert cluster[1].call("PUT", path, {"permission": 127 << 7})[0] == 200
         ended = reader.other()
         assert (ended["type"], ended["topic"], ended["code"]) == ("unsubscribed", letters, "PERMISSION_DENIED")
@@ -234,7 +234,7 @@ def test_a_clean_stop_repeats_no_acknowledged_message(size, connect_client):
         member.subscribe(JOBS, group="g", ack=True, ackTimeout=600_000)
         for number in range(20):
             publisher.replicate(JOBS, number)
-        # The first and the last message stay open.
+        # The first and the last message stay unacknowledged.
         for event in member.take(20)[1:-1]:
             member.ask("ack", ackId=event["ackId"])
         for client in (member, publisher):
@@ -273,8 +273,10 @@ def test_a_stopping_node_lets_its_members_finish_their_jobs(publishing, connect_
 
 @pytest.fixture
 def held_up():
-    """Three nodes with a relay in front of the first node's bus. While the relay is on hold, the first node receives
-    nothing over the bus, but it can still send. Gossip continues, so all nodes stay alive."""
+    """Three nodes, with a TCP relay in front of the first node's bus port (the port for data between nodes).
+
+    While the relay is on hold, the first node receives no data from its peers, but it can still send. Gossip continues,
+    so no node is considered dead."""
     cluster = Cluster(3)
     host, port = cluster[0].bus.split(":")
     cluster[0].bus = f"127.0.0.2:{port}"
@@ -284,14 +286,14 @@ def held_up():
 
 
 def is_undeliverable(answer):
-    """Whether a request was refused because the connection to the responder's node is full or was given up."""
+    """Whether a request was refused because the connection to the responder's node is full or was closed."""
     is_full = answer["code"] == "RATE_LIMIT_EXCEEDED" and "every responder" in answer["error"]
     return is_full or answer["code"] == "NO_RESPONDER"
 
 
 def fill_lane(client, topic):
-    """Sends requests to a responder behind the relay until the connection between the nodes is full, even for the
-    shortest request. A slow machine needs so long that the node gives up the connection first."""
+    """Fills the connection between two nodes with requests to a responder behind the relay, until even the shortest
+    request is refused. On a slow machine, the node may close the connection before it is full."""
     for size in (900_000, 100_000, 10_000, 1_000, 1):
         # Together, the requests are larger than the remaining space. Those that fit stay unanswered.
         for number in range(30 if size == 900_000 else 12):

@@ -40,7 +40,8 @@ class Reader:
         }  # fmt: skip
 
     def follow(self, language, source, shown):
-        """Runs a code block of the guide. If the guide shows output, the program keeps running in the background."""
+        """Runs a code block of the guide. If the guide shows output for the block, the program keeps running in the
+        background."""
         if language == "yaml":
             (self.folder / "roost.yaml").write_text(source)
         elif language == "sh":
@@ -110,7 +111,7 @@ def test_a_guide_works(guide, tmp_path, installed):  # noqa: F811
 
 
 def follow(blocks, reader, settle=lambda: None):
-    """Runs the blocks. `settle` stands for the time that a person needs between two of them."""
+    """Runs the blocks. Calls `settle` after each block, to simulate the pause that a person makes."""
     try:
         for language, source, shown in blocks:
             reader.follow(language, source, shown)

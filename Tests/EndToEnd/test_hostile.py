@@ -172,7 +172,7 @@ def test_the_size_limit_applies_to_all_fragments_together(node):
         wire, stream = raw(node)
         wire.sendall(masked(0x01, b"["))
         piece = masked(0x00, b"[" * 60_000)
-        # This exceeds the largest message plus the allowed size of the rest of the request.
+        # The total exceeds the size limit of a request: the largest message plus an allowance for the other fields.
         for _ in range(20):
             wire.sendall(piece)
         assert close_code(stream) == 1009
@@ -186,7 +186,7 @@ def test_a_slowloris_attack_times_out_and_does_not_block_new_clients():
 
         def loris():
             def talk():
-                # Sends the head one byte at a time, and never completes it.
+                # Sends the HTTP headers one byte at a time, and never completes them.
                 came = yield b"GET /live HTTP/1.1\r\nHost: x\r\nX-Slow: "
                 assert came == b"", came
                 ends["closed"] += 1
@@ -348,8 +348,8 @@ def test_clients_that_subscribe_and_disconnect_leave_nothing_behind(node):
             while b"session" not in came:
                 came = yield
             messages = masked(0x81, talks[0]) + (masked(0x81, talks[1]) if number % 2 else b"")
-            # A third disconnects before the response, a third in the middle of a frame, and a third after the first
-            # bytes of the response.
+            # A third of the clients disconnect before the response, a third in the middle of a frame, and a third after
+            # the first bytes of the response.
             if number % 3 == 0:
                 yield messages
             elif number % 3 == 1:

@@ -26,7 +26,7 @@ GROWTH = 1_024 * MEBIBYTE
 
 
 def said_before(journal, moment):
-    """The last inputs before this time, and up to half a second after it."""
+    """The last 30 inputs that the hostile clients sent, up to half a second after `moment`."""
     lines = [json.loads(line) for line in journal.read_text().splitlines()[:-1]]
     near = [line for line in lines if moment is None or line[0] < moment + 0.5][-30:]
     return "\n".join(f"  {at} client {client} at {endpoint}: {text}" for at, client, endpoint, text in near)

@@ -1,5 +1,5 @@
-"""Tests the protection against DNS rebinding: a node without authentication only answers if the Host header is an
-address or a name that no website can have."""
+"""Tests the protection against DNS rebinding. A node without authentication answers only if the Host header is an IP
+address, or a name that no public website can have."""
 
 import json
 from pathlib import Path
@@ -11,7 +11,7 @@ from crowd import response, upgrade
 from tokens import auth_flags, token
 
 ROUTES = json.loads((Path(__file__).parents[2] / "Sources/Assets/openapi.json").read_text())["paths"]
-# Routes that return the same to everybody, and change nothing.
+# Routes that give everybody the same response and change nothing.
 OPEN = {"/healthz", "/readyz", "/metrics", "/openapi.json"}
 # The login is protected by a password.
 LOGIN = "/api/v1/auth/login"

@@ -158,7 +158,7 @@ def test_clients_behind_a_trusted_proxy_are_counted_separately():
             assert status(node, line)[0] == 503, line
         for line in ["X-Forwarded-For: 203.0.113.6", "X-Forwarded-For: 203.0.113.5, 203.0.113.7", "X-Nothing: x"]:
             assert status(node, line)[0] == 101, line
-        # The limit applies to each IPv6 /64 network, because a single customer usually has one.
+        # The limit applies to each IPv6 /64 network, because a single customer usually has a whole /64.
         held += [raw(node, "/live", f"X-Forwarded-For: 2001:db8::{number}")[0] for number in range(3)]
         assert status(node, "X-Forwarded-For: 2001:db8::ffff")[0] == 503
         assert status(node, "X-Forwarded-For: 2001:db8:0:1::1")[0] == 101
@@ -204,7 +204,7 @@ def test_a_client_that_does_not_authenticate_in_time_is_closed(tmp_path):
                 bad.ask("auth", token=token("eve", secret="another secret of that length 0123456789"))
             assert bad.expect_close() == 1008
             assert client.ask("list-topic")["topics"], "an authenticated client has no time limit"
-        # REST requests have no later message for a token, so they are refused immediately.
+        # A REST client cannot send its token in a later message, so a request without a token is refused immediately.
         ask = f"GET /api/v1/topics HTTP/1.1\r\nHost: {node.front}\r\nConnection: close\r\n\r\n"
         assert response(node, ask.encode())[0] == 401
 
@@ -282,11 +282,12 @@ def test_the_node_raises_its_file_limit_and_accepts_only_as_many_connections():
             wire = connection(node)
             wire.sendall(upgrade(node))
             held.append(wire)
-            # The test checks the same connection that it keeps. If it closed one first, the node might still count it.
+            # Every connection stays open, because the node might still count one that the test has just closed.
             if (answer := wire.recv(4_096).split(b" ")[1]) != b"101":
                 break
         assert answer == b"503" and 100 < len(held) < 512
-        # Connections above the margin are closed immediately, so that the node has files for its own use.
+        # Close to its limit of open files, the node closes new connections without a response. It needs the remaining
+        # files itself.
         crowd = [connection(node) for _ in range(120)]
         crowd[-1].settimeout(LIMIT)
         assert crowd[-1].recv(1) == b"", "the node closes the connection before any timeout"

@@ -219,7 +219,7 @@ def test_filters_select_messages_and_the_cursor_skips_the_others(node, connect_c
         client.publish(topic, {"colour": colour}, event=event, ack="stored")
     seen = reader.event()  # `event` checks that a cursor skipped the first two messages
     assert (seen["event"], seen["data"]["colour"], seen["offset"]) == ("update", "red", 3)
-    # A cursor for the filtered messages after it follows within 10 s.
+    # The fourth message does not match the filter. Within 10 s, the node sends a cursor that skips it.
     frame = reader._take(reader.events, LIMIT, "a cursor")
     assert frame["type"] == "cursor" and list(frame["cursor"].values()) == [4]
 

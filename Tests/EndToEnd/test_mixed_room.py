@@ -16,7 +16,8 @@ from live import Live, connect
 ROOM = "private-room"
 
 
-# Each member can `join` at a node, which resumes if its protocol can, `say` a text, and `hear` the next one.
+# Each member class has three methods: `join` connects to a node and resumes if the protocol allows it, `say` sends a
+# text, and `hear` returns the next text.
 
 
 class LiveMember:

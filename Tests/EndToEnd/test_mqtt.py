@@ -1,4 +1,5 @@
-"""Tests MQTT packet by packet. A test shows that a message is not sent by expecting a later one in its place."""
+"""Tests MQTT packet by packet. To show that a message is not sent, a test publishes a second message and expects that
+one to arrive first."""
 
 import json
 import socket
@@ -124,7 +125,8 @@ def test_a_retained_message_ends_with_its_expiry_or_its_topic(node, topic):
 def test_subscription_options(node, topic):
     writer = Client(node)
     writer.publish(topic, b"not wanted", retain=True)
-    # No Local, Retain As Published and no retained messages; with the identifiers 2 and 3.
+    # The subscriptions use the options No Local, Retain As Published and "send no retained messages". Their
+    # subscription identifiers are 2 and 3.
     client = Client(node)
     client.subscribe(topic, 0x2C, b"\x0b\x02")
     client.subscribe(topic + "/#", 0x25, b"\x0b\x03")

@@ -1,5 +1,6 @@
-"""Tests what an MQTT client must not receive, and what users of mosquitto expect. A test shows that a message is not
-sent by expecting a later one in its place."""
+"""Tests what an MQTT client must not receive, and what users of mosquitto expect.
+
+To show that a message is not sent, a test publishes a second message and expects that one to arrive first."""
 
 import subprocess
 from urllib.parse import quote
@@ -79,7 +80,8 @@ def test_a_narrower_token_does_not_inherit_retained_messages(guarded, topic):
 
 
 def test_a_waiting_retained_message_ends_with_its_permission_or_its_topic(guarded, topic):
-    # A page has 32 messages. The second page must follow although the first was not sent in full.
+    # The node reads retained messages in pages of 32. It must send the second page even though it skips two messages of
+    # the first page.
     reader, id = blocked_reader(guarded, topic, 34)
     assert guarded.call("PUT", path(topic + "/01"), {"permission": OWNER_ONLY})[0] == 200
     guarded.call("DELETE", path(topic + "/02"))
@@ -116,6 +118,7 @@ def test_a_websocket_message_with_many_packets_takes_several_turns(node):
         wire.send(Packets().connect(keep_alive=600))
         wire.recv(LIMIT)
         wire.send(packet(0xC0) * 40_000)
-        # The answers of one turn are sent as one message.
+        # The node handles at most 16,384 packets per iteration of its event loop, and sends their responses as one
+        # WebSocket message.
         for count in (16_384, 16_384, 7_232):
             assert wire.recv(LIMIT).count(packet(0xD0)) == count

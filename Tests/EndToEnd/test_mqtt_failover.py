@@ -17,7 +17,7 @@ WINDOW = 100
 
 
 class Roaming(threading.Thread):
-    """A client with a lasting session that continues on the next node whenever it loses its connection."""
+    """A client with a persistent session. Whenever it loses its connection, it continues on the next node."""
 
     def __init__(self, cluster, first, name):
         super().__init__(name=name, daemon=True)
@@ -112,7 +112,7 @@ def test_no_message_is_lost_when_nodes_are_killed(three, topic, qos):
             subscriber.await_messages(publisher.allowed)
             restart(three, node)
         eventually("the publisher finishes", lambda: publisher.is_done)
-        # The restarted nodes may have copies that no other node had. They must not be delivered either.
+        # A restarted node may hold duplicates that no other node had. These duplicates must not be delivered either.
         three.await_equal_vectors()
         Client(subscriber.node).publish(topic, b"%d" % COUNT, qos)
         eventually("the last message arrives", lambda: COUNT in subscriber.received)

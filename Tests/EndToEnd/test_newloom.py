@@ -73,7 +73,7 @@ def loom():
 
 
 def follow(client):
-    """Waits until the client has subscribed to its chats: it then receives its own message."""
+    """Waits until the client has subscribed to its chats, which is when it receives its own message."""
     client.send({"type": "message", "content": "begin", "chat_id": "begin"})
     while client.next().get("message", {}).get("content") != "begin":
         pass

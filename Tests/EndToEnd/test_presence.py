@@ -1,5 +1,5 @@
-"""Tests presence: all nodes list the same members, even after many joins and leaves, and no members of dead nodes
-remain."""
+"""Tests presence: all nodes list the same members, even after many joins and leaves. The members that were connected to
+a dead node disappear."""
 
 import random
 

@@ -373,7 +373,8 @@ def webhook_flags(folder, **webhooks):
 
 def test_webhooks_are_sent_once_and_survive_their_sender(tmp_path, client):
     with Receiver("shop") as hooks, Cluster(3, *webhook_flags(tmp_path, shop={"url": hooks.url}), token=ADMIN) as nodes:
-        # A node knows how long its peers have run once it has exchanged records with them.
+        # The node that has run longest sends the webhooks. The nodes agree on that node once they have exchanged
+        # records.
         nodes.await_equal_vectors()
         sockets = [client(node) for node in nodes]
         for socket in sockets:

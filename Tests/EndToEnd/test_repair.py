@@ -1,5 +1,6 @@
-"""Tests damaged log files: a node never serves damaged data, logs the file, and repairs it from its peers. Also tests
-lost, old and copied data directories, and backups."""
+"""Tests damaged log files: a node never serves damaged data, reports the damaged file, and repairs it from its peers.
+
+Also tests backups, and data directories that are lost, outdated or copied."""
 
 import json
 import shutil
@@ -10,12 +11,12 @@ import pytest
 from cluster import BINARY, LIMIT, Cluster, Node, eventually
 from live import live
 
-# Small enough to write quickly, but more than a segment of 64 MiB.
+# The number of messages: few enough to write quickly, but enough to fill a segment of 64 MiB.
 COUNT = 90
 PAYLOAD = "x" * 900_000
 
 
-# Settings for the scrubber: check all data continuously, or never.
+# Settings for the scrubber, which looks for damaged data in the background: run continuously, or never.
 EAGER = {"ROOST_SCRUB_BYTES_PER_SECOND": "1000000000", "ROOST_SCRUB_INTERVAL_SECONDS": "1"}
 UNSCRUBBED = {"ROOST_SCRUB_BYTES_PER_SECOND": "0"}
 TOPIC = "filled"

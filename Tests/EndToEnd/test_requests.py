@@ -200,8 +200,8 @@ def test_a_request_fails_if_its_reply_is_lost_with_the_responders_node(fresh_thr
         responder.subscribe(WORK, respond=True)
         waiting = [ask(client, WORK, name, timeout=300_000) for name, client in (("a", other), ("b", other), ("c", requester))]
         places = {request["data"]: request["replyTo"] for request in (next_request(responder) for _ in waiting)}
-        # This is more than can be in flight to a node that does not read. So the reply that follows cannot have left
-        # the responder's node.
+        # These replies fill the connection to the node that does not read. The reply that follows them therefore stays
+        # on the responder's node.
         flood = [
             json.dumps({"method": "reply", "attributes": {"replyTo": places[name], "message": "x" * 500_000, "done": False}})
             for name in ("a", "b") for _ in range(7)

@@ -1,5 +1,5 @@
-"""Tests that users get no additional permissions through unusual names, unusual tokens, or topics that belong to
-another topic."""
+"""Tests that users gain no permissions through unusual names, unusual tokens, or derived topics such as those for dead
+letters."""
 
 import pytest
 
@@ -62,7 +62,7 @@ def test_tokens_with_look_alike_names_are_refused(node):
 
 
 def test_tokens_with_a_system_name_are_refused(node):
-    """Nodes publish as `$schedule`, and recognize duplicates of these messages only by their ids."""
+    """Nodes publish under the user name `$schedule`, and detect duplicates of these messages only by message id."""
     assert status(node, "user/Kim/inbox", token("$schedule", ["admin"])) == 401
 
 

@@ -1,4 +1,5 @@
-"""Restarts nodes one after another under load, also to upgrade the wire version."""
+"""Restarts nodes one after another under load. Some tests also upgrade the wire version, which is the version of the
+protocol between nodes."""
 
 import os
 import subprocess

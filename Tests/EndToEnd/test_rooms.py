@@ -1,4 +1,4 @@
-"""Many small rooms at once: each turn of an event loop writes to several of them."""
+"""Tests many small chat rooms at once, so that each iteration of an event loop writes to several rooms."""
 
 import json
 import random
@@ -24,7 +24,8 @@ def test_members_of_overlapping_rooms_get_every_message_in_order(node, connect_c
         for room in its_rooms:
             client.subscribe(room)
 
-    # The publisher joins and leaves rooms between its publishes. A batch is processed in one turn.
+    # The publisher joins and leaves rooms between its messages. The event loop processes a whole batch in one
+    # iteration.
     expected = {client: [] for client in [publisher, *joined]}
     own = joined[publisher] = set()
     for turn in range(20):

@@ -13,7 +13,7 @@ import pytest
 from cluster import Cluster, eventually
 from wire import Account, Wire, masked
 
-# The smallest receive buffer that the kernel allows. It doubles this value.
+# The size of a small receive buffer, in bytes. The kernel doubles this value.
 SMALL = 4_096
 WHOLE_LIMIT = 300
 
@@ -67,7 +67,7 @@ class Publisher:
         self.count = 0
 
     def publish(self, messages):
-        """Publishes this number of messages. Returns True when the node has accepted the last one."""
+        """Publishes this many messages. Returns True when the node has accepted the last one."""
         for start in range(0, messages, 64):
             frames = b""
             for _ in range(min(64, messages - start)):

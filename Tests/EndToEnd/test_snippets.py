@@ -46,8 +46,8 @@ def snippet(name, words):
     return found
 
 
-# For each document: a text that only this snippet contains, code that uses its definitions, and a condition that must
-# become true.
+# For each document: a text that identifies the snippet, code that calls what the snippet defines, and a condition that
+# must become true.
 CONNECTED = {
     "sqlatte-websocket.md": [
         ("Connected to SQLatte", "", "logged.includes('Connected to SQLatte')"),

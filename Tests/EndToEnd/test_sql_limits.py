@@ -93,9 +93,9 @@ def test_a_live_query_has_limits_for_rows_and_memory(guarded, sql, words):
     "sql, words",
     [
         ("SELECT json_patch('{}', '{}')", "the function json_patch()"),
-        # Without the check, this statement overflowed SQLite's stack and crashed the node.
+        # Before nodes refused this statement, it overflowed SQLite's stack and crashed the node.
         ("SELECT json_set('{}', '$' || replace(hex(zeroblob(400000)), '0', '.a'), 1)", "the function json_set()"),
-        # Without the check, this statement ran much longer than the limit, and could not be interrupted.
+        # Before nodes refused this statement, it ran far beyond the time limit and could not be interrupted.
         ("SELECT printf('%.900000000c', 'x')", "printf() cannot repeat a character"),
         ("SELECT fts3_tokenizer('simple')", "the function fts3_tokenizer()"),
         ("SELECT 1 WHERE 1 IN sqlite_master", 'the table "sqlite_master"'),

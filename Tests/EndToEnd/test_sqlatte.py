@@ -85,7 +85,8 @@ class Client:
 
 
 def types_of(messages):
-    """The types of the messages. Repeated progress counts once, because a slow machine reports more of it."""
+    """The types of the messages. Consecutive progress messages count as one, because a slow machine sends more of
+    them."""
     runs = itertools.groupby(each["type"] for each in messages)
     return [each for kind, run in runs for each in ([kind] if kind == "query_progress" else run)]
 

@@ -1,4 +1,5 @@
-"""Attacks the ports between nodes without knowing the cluster key. The cluster must continue to work."""
+"""Attacks the ports that nodes use to talk to each other. The attacker does not know the cluster key. The cluster must
+continue to work."""
 
 import os
 import socket
@@ -7,7 +8,7 @@ import threading
 from cluster import Cluster, eventually
 from live import live
 
-# The first bytes of a nanomsg sender. Connections that sent only this were once kept forever.
+# The first bytes that a nanomsg sender sends. Nodes used to keep a connection open forever if it sent nothing else.
 GREETING = b"\0SP\0\0\x50\0\0"
 # The default limit of open files on many systems.
 FILES = 1_024

@@ -124,7 +124,8 @@ def test_conflicting_writes_converge_and_a_later_write_wins(fresh_three, connect
     for node in (fresh_three[1], fresh_three[2]):
         node.start()
     with live(fresh_three[1]) as writer:
-        # The other side has written more revisions of these rows. So this write loses, although it is later.
+        # The first node has written more revisions of the row "shared". The highest revision wins, so this write loses
+        # although it is later.
         writer.replicate(topic, "late", key="shared")
         writer.replicate(topic, "late", key="ended")
         writer.replicate(topic, "b", key="of-b")
@@ -137,7 +138,7 @@ def test_conflicting_writes_converge_and_a_later_write_wins(fresh_three, connect
     expected = {"shared": 19, "ended": "late", "of-a": "a", "of-b": "b"}
     for node in fresh_three:
         assert rows_of(node, topic) == expected
-    # The subscriber does not see revisions that lose: the deletion of one row, and one revision of the other.
+    # The subscriber does not see the revisions that lose: the deletion of "ended", and the value 0 of "shared".
     received = changes(reader, 20)
     assert [value for _, key, value in received if key == "shared"] == list(range(1, 20))
     assert [change for change in received if change[1] != "shared"] == [("create", "of-a", "a")]

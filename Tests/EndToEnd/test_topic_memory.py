@@ -1,4 +1,4 @@
-"""Pins the resident memory that a node needs for each topic."""
+"""Checks that the resident memory that a node needs for each topic stays below a limit."""
 
 import json
 
@@ -7,10 +7,11 @@ from cluster import LIMIT, Cluster
 from live import connect
 
 BATCH = 200
-# These topics fill the caches of recent records, whose size does not depend on the number of topics.
+# This many topics are created before the measurement. They fill the caches of recent records, which have a fixed size.
 WARM_UP = 80_000
 MEASURED = 80_000
-# Measured: 770. A topic holds about 600 bytes. The rest is memory that growing arrays have freed.
+# The limit per topic. We measured 770 bytes: about 600 for the topic itself, and the rest for memory that was freed
+# when arrays grew.
 BYTES_EACH = 1_000
 
 

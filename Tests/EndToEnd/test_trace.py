@@ -47,8 +47,10 @@ class Trace:
             pass
 
     def until(self, **wanted):
-        """Waits for an event with these members, and returns it. Each event is returned only once, because events of
-        different nodes arrive in any order."""
+        """Waits for an event with these fields, and returns it.
+
+        Events of different nodes arrive in any order, so the search includes earlier events. Each event is returned
+        only once."""
 
         def found():
             for place, event in enumerate(self.events):
@@ -92,7 +94,7 @@ def as_user(name, role="user"):
 
 
 def explain(node, topic, user):
-    """The trace of a user without new messages: the first event of each type."""
+    """Runs a trace for a user without waiting for new messages. Returns the first event of each type."""
     connection = http.client.HTTPConnection(node.front, timeout=LIMIT)
     query = urlencode({"topic": topic, "user": user})
     connection.request("GET", f"/api/v1/trace?{query}", headers={"Authorization": f"Bearer {ROOT}"})

@@ -1,4 +1,4 @@
-"""A `/live` client on a plain socket. Tests control when and how much it reads, and it checks every byte."""
+"""A `/live` client on a plain socket. It checks every byte, and tests control when and how much it reads."""
 
 import base64
 import json
