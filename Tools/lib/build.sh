@@ -21,8 +21,8 @@ need_compiler() {
   fi
 }
 
-# The CPU time in seconds that the largest modules need in a build from scratch, as measured. All other modules need
-# about 6 seconds, and a C file half a second.
+# The measured CPU time, in seconds, of the largest modules in a build from scratch. Every other module needs about 6
+# seconds, and a C file half a second.
 readonly module_costs="Runtime 274 Broker 170 BrokerTests 129 RuntimeTests 114 JournalTests 99 Journal 81 roost 73
   Dialects 71 DialectsTests 68 NIOCore 63 NIOPosix 59 ArgumentParser 57 Model 56 Hummingbird 56 ClusteringTests 52
   Clustering 50 Simulator 46 AsyncAlgorithms 44 _NIOFileSystem 39 Yams 37 HummingbirdCore 31 NIOHTTP1 30 ModelTests 30
@@ -65,7 +65,8 @@ progress() {
 
 # Builds, and shows the elapsed time, the remaining time and the current step. Arguments: those of `swift build`.
 build() {
-  # The log does not show what an earlier build has already done, so only a build from scratch has an estimate.
+  # The remaining time is estimated only for a build from scratch, because the log does not show what an earlier build
+  # has already done.
   local is_first=no
   [ -e .build/release ] || is_first=yes
   mkdir -p .build
@@ -82,7 +83,7 @@ build() {
   while kill -0 "$builder" 2>/dev/null; do
     step=$(tail -n 3 "$build_log" 2>/dev/null | tr '\r' '\n' | grep -v '^ *$' | tail -n 1 | cut -c 1-90) || true
     [ "$is_first" = no ] || share=$(share_done "$@" <"$build_log")
-    # The estimate changes only when a module is finished. Below a tenth, it is not reliable.
+    # The estimate changes only when a module is finished. It is not reliable until 10% of the build is done.
     if [ "$share" -ge 100 ] && [ "$share" -gt "$before" ]; then
       expected=$(((SECONDS - began) * 1000 / share)) before=$share
     fi

@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Checks whether this machine allows network namespaces. Source it after say.sh.
 
-# Succeeds if something is missing, and prints what.
+# Prints what this machine lacks for network namespaces. Returns 0 if something is missing, and 1 otherwise.
 namespaces_missing() {
   if [ "$(id -u)" -ne 0 ]; then
     echo "network namespaces need root."

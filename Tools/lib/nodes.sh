@@ -126,7 +126,7 @@ balancer_pid() {
   echo "$pid"
 }
 
-# Starts the balancer in front of the nodes, on the port below the first. Arguments: count, first port.
+# Starts the balancer in front of the nodes. It listens on the first node's port minus 1. Arguments: count, first port.
 start_balancer() {
   local i addresses=()
   for ((i = 0; i < $1; i++)); do addresses+=("127.0.0.1:$(($2 + i))"); done

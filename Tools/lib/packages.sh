@@ -10,8 +10,9 @@ readonly browser_packages=(chromium nodejs node-ws node-react node-react-dom nod
 readonly mqtt_packages=(mosquitto-clients node-mqtt)
 # Proxies that run in front of nodes, and OpenSSL to create certificates.
 readonly proxy_packages=(haproxy nginx-light openssl)
-# The packages that test the files of Cluster: Prometheus with promtool, kubectl, container networks, and clean systems.
-# The test of the image and the Compose file takes minutes, and only runs if Podman is already installed.
+# The packages that are needed to test the files in Cluster: Prometheus with promtool, kubectl, and tools that create
+# container networks and clean systems. Podman is not included: the test that uses it takes minutes, and runs only if
+# Podman is already installed.
 readonly cluster_packages=(prometheus kubernetes-client iproute2 mmdebstrap)
 # The packages that build a Debian package.
 readonly packaging_packages=(binutils dpkg-dev python3)
@@ -27,7 +28,7 @@ missing_packages() {
   local name
   for name in "$@"; do
     dpkg-query -W -f '${db:Status-Status}\n' "$name" 2>/dev/null | grep -qx installed && continue
-    # A command from another source is as good as the package.
+    # The package is not needed if its command was installed in another way.
     case $name in
       chromium | python3 | curl) command -v "$name" >/dev/null && continue ;;
       nodejs) command -v node >/dev/null && continue ;;

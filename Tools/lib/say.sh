@@ -16,7 +16,7 @@ fail() {
   exit 1
 }
 
-# If the first argument asks for help, prints the comment at the top of the tool and exits. Arguments: the tool's own.
+# If the first argument asks for help, prints the comment at the top of the tool and exits. Call it with "$@".
 help_if_asked() {
   case ${1:-} in -h | --help) ;; *) return 0 ;; esac
   sed -n '1d; /^#/!q; s/^# \?//p' "Tools/${0##*/}"

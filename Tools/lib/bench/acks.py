@@ -120,7 +120,7 @@ def run_paced(publisher, rate, seconds, pids):
 
 
 def bytes_written(pid):
-    """What a process has sent to the disk. A page that is synced twice counts twice."""
+    """The number of bytes that a process has written to the disk. A page that is synced twice counts twice."""
     return int(Path(f"/proc/{pid}/io").read_text().split("write_bytes:")[1].split()[0])
 
 

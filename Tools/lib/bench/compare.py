@@ -11,7 +11,7 @@ from functools import partial
 
 from servers import BINARY, Mosquitto, Nats, Nchan, Roost, RoostMQTT, SendLoop
 
-#: The load at which latencies are meaningful.
+#: The only load whose latencies are meaningful.
 RATE = "100 subscribers, 200 messages/s"
 #: Name, arguments of `roost bench`, and whether the quick run includes it.
 SCENARIOS = [
@@ -21,10 +21,11 @@ SCENARIOS = [
     ("1,000 subscribers, 16 in flight", ["fan-out", "--subscribers", "1000", "--in-flight", "16"], False),
     (RATE, ["fan-out", "--subscribers", "100", "--rate", "200"], True),
 ]
-#: The load with a fixed rate runs this many times as many rounds. It sends few messages, so that one stall of the
-#: machine changes its p99.
+#: Multiplies the number of rounds for the load with a fixed rate. That load sends so few messages that a single stall
+#: of the machine changes its p99.
 RATE_ROUNDS = 3
-#: The bytes that Roost adds to a message. The second send() loop adds the same, so that its frames have the same size.
+#: The number of bytes that Roost adds to a message. One variant of the send() loop adds as many, so that its frames
+#: have the same size as Roost's.
 ENVELOPE = 228
 IDLE = "10,000 idle subscribed connections"
 

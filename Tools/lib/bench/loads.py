@@ -12,7 +12,7 @@ from servers import BINARY, SendLoop
 
 #: The number of requests in one write while a server is filled with messages or topics.
 BATCH = 200
-#: The load runs for this share of its time or its messages before the measurement starts.
+#: The warm-up before the measurement, as a fraction of the load's duration or of its number of messages.
 WARM_UP = 0.25
 #: The number of connections that are being opened at the same time.
 AT_ONCE = 128
@@ -45,7 +45,8 @@ class CPUTimer:
 
 
 def rooms(servers, options):
-    # nchan and the loop in C need a publisher for each room. All servers get as many, so that they read equally often.
+    # nchan and the loop in C need one publisher per room. The other servers get the same number of publishers, so that
+    # all servers make equally many reads.
     arguments = [
         "rooms", "--topics", options.rooms, "--per-topic", options.members, "--publishers", options.rooms,
         "--in-flight", options.in_flight, "--seconds", options.seconds, "--warm-up", options.seconds * WARM_UP,
@@ -86,7 +87,8 @@ def cost_of_connect(count, server):
     command = [*map(str, command), *server.bench_flags()]
     timer, resident = CPUTimer(server), server.resident_bytes()
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as client:
-        # The client prints its first line when all are subscribed, and then waits. So closing is not measured.
+        # The client prints its first line when all connections are subscribed, and then waits. The measurement
+        # therefore does not include closing them.
         client.stdout.readline()
         figures = {**timer.per(count), "bytes each": (server.resident_bytes() - resident) // count}
         _, errors = client.communicate()

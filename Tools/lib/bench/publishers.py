@@ -43,7 +43,8 @@ class Publisher:
         self._exchange(frames, self.ack, len(topics) * count)
 
     def check_retained(self, topic, count):
-        """Fails if the server reports another number of retained messages. Not every server is asked."""
+        """Fails if the server does not retain the expected number of messages. Does nothing unless a subclass overrides
+        it."""
 
     def _encode(self, topic):
         raise NotImplementedError
@@ -111,7 +112,8 @@ class LivePublisher(Publisher):
         self._exchange(b"".join(masked(self.opcode, request) for request in requests), self.ack, len(topics))
 
     def check_retained(self, topic, count):
-        # An accepted message may not be in the log yet. All are there once a later message is stored.
+        # A message with the ack `accepted` may not be in the log yet. Once a later message has the ack `stored`, all
+        # earlier messages are in the log.
         self._exchange(masked(self.opcode, self._request("publish", topic, message=TEXT, ack="stored")), self.ack)
         reply = self._exchange(masked(self.opcode, self._request("get-topic", topic)), self.ack)
         retained = json.loads(reply)["data"]["messages"]

@@ -33,7 +33,7 @@ struct buffer {
 struct room {
   struct room *next_in_bucket, *next_pending;
   int *subscribers, count, capacity;
-  /* The frames of this turn. The room is in the list `pending` while there are any. */
+  /* The frames of this epoll iteration. While there are any, the room is in the list `pending`. */
   struct buffer batch;
   /* Where the room's last record starts in the history file, or -1. Each record points to the one before it. */
   int64_t last_record;
@@ -135,7 +135,7 @@ static void drop(int fd) {
   close(fd);
 }
 
-/* Ignores errors: epoll reports a broken connection in the next turn. */
+/* Ignores errors: the next call of epoll reports a broken connection. */
 static void send_batches(void) {
   for (; pending; pending = pending->next_pending) {
     for (int i = pending->count - 1; i >= 0; i--)

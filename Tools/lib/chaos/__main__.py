@@ -15,8 +15,8 @@ from chaos.features import FEATURES
 from chaos.network import run as command
 from chaos.run import Run, Settings
 
-# The publishers of a run with `--minutes`: two that retry until a majority has the message, one that gives up, and one
-# for each weaker ack.
+# The publishers of a run with `--minutes`: two that retry until a majority has the message, one that never retries, and
+# one each for the weaker acks `stored` and `accepted`.
 MIXED = [
     {"window": 32, "roams": True, **each}
     for each in (

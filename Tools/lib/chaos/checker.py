@@ -4,7 +4,7 @@ import base64
 from collections import Counter, defaultdict
 from datetime import datetime
 
-# Messages with the same id count as one if their times differ by at most this much.
+# Messages with the same id count as duplicates if their timestamps differ by at most this many seconds.
 FOLD_SECONDS = 300
 SHOWN = 10
 SURVIVING = ("stored", "replicated")
@@ -103,8 +103,8 @@ def writer(partition):
 
 
 def _in_order(record, histories, identities):
-    """In each partition, the offsets must increase, and so must the numbers of the messages that one connection sent to
-    the node."""
+    """Checks the order in each partition. The offsets must increase. The messages of each connection must be in the
+    order in which they were sent."""
     connections = defaultdict(set)
     for each in record.attempts:
         connections[each["by"], each["n"], identities.get(each["node"])].add(each["connection"])
@@ -123,7 +123,7 @@ def _in_order(record, histories, identities):
 
 
 def _places_kept(record, histories):
-    """An offset that was acknowledged for one message must not contain another."""
+    """Checks that each acknowledged offset still holds the message for which it was acknowledged."""
     promised = {
         (each["topic"], each["partition"], each["offset"]): f"{each['by']}-{each['n']}"
         for each in record.attempts if each["outcome"] == "ok"
@@ -160,8 +160,8 @@ def check_subscriber(name, told, record=None):
                 repeats.append(f"{topic} {partition}:{offset}")
             elif offset > expected:
                 jumps.append(f"{topic} {partition} from {expected} to {offset}")
-            # After a failover, a subscriber may receive a message again with another offset, if only the first node had
-            # it.
+            # A duplicate is a violation only within one connection. After a failover, a subscriber may receive a
+            # message again with another offset, if no other node had the first copy.
             if seen.get((topic, ident), (0, ""))[0] == life:
                 repeats.append(f"{topic} {ident}")
             seen[topic, ident] = (life, partition)
@@ -232,8 +232,8 @@ def check_cursor(node, topic, cursor, history, suffix, events, gaps, known=None)
             f"{node} gives {len(suffix)} messages of {topic} after {cursor}, and its history has {len(expected)}: "
             + some(sorted(set(suffix) ^ set(expected)))
         )
-    # Of two duplicates, a subscription delivers the one that its node received first, and the history shows the earlier
-    # one. So only the ids are compared.
+    # Compares only the ids, not the offsets. If a message has two copies, a subscription delivers the copy that its
+    # node received first, while the history shows the copy with the earlier timestamp.
     told = Counter(ident for _, _, ident in events)
     missing = [
         f"{ident} at {partition}:{offset}" for partition, offset, ident, *_ in expected

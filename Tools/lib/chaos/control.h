@@ -1,5 +1,5 @@
-// Settings and counters for the preloaded libraries of one node: a page of a file that both sides map. `control.py` has
-// the same fields in the same order.
+// Settings and counters for the preloaded libraries of one node. They are in a file that both the node and the chaos
+// tool map into memory. `control.py` has the same fields in the same order.
 #ifndef CHAOS_CONTROL_H
 #define CHAOS_CONTROL_H
 #include <stdatomic.h>

@@ -1,4 +1,5 @@
-"""Settings and counters for the preloaded libraries of one node, in a page that both sides map (see `control.h`)."""
+"""Settings and counters for the preloaded libraries of one node. They are in memory that the node shares with this
+process (see `control.h`)."""
 
 import mmap
 import struct

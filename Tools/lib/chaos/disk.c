@@ -97,8 +97,8 @@ static const char *new_copy(char *name, size_t size) {
   return name;
 }
 
-// Keeps a copy of a file that is about to lose its name. If this fails (the file does not exist, or the disk is full),
-// the change cannot be undone.
+// Keeps a copy of a file that is about to be deleted or replaced. If this fails (the file does not exist, or the disk
+// is full), the change cannot be undone.
 static const char *keep(const char *path, char *name, size_t size) {
   return link(path, new_copy(name, size)) == 0 ? strrchr(name, '/') + 1 : "-";
 }
@@ -193,8 +193,8 @@ ssize_t pwritev64(int descriptor, const struct iovec *parts, int count, off64_t 
 int fallocate(int descriptor, int mode, off_t at, off_t length) {
   return may_write(descriptor, at) ? real_fallocate(descriptor, mode, at, length) : -1;
 }
-// The C library's posix_fallocate calls `fallocate` internally, where this library cannot intercept it. It returns the
-// error and does not set `errno`.
+// Needs its own wrapper, because this library cannot intercept the C library's internal call to `fallocate`.
+// posix_fallocate returns the error and does not set `errno`.
 int posix_fallocate(int descriptor, off_t at, off_t length) {
   return fallocate(descriptor, 0, at, length) == 0 ? 0 : errno;
 }

@@ -7,7 +7,7 @@ DETECTION_LIMIT = 3.0
 CONVERGENCE_LIMIT = 10.0
 RECOVERY_LIMIT = 5.0
 HEAL_LIMIT = 5.0
-# With less packet loss than this (in 1,000), no node may be considered dead.
+# No node may be considered dead while fewer than this many packets in 1,000 are lost.
 LOSS_WITHOUT_DEATH = 10
 # Only crashes that last at least this long must be detected.
 DETECTABLE = 4.0
@@ -51,14 +51,14 @@ def percentile(ordered, rank):
 
 
 def resumptions(step, began, record):
-    """For each publisher with ack `replicated`, the time from the fault until a message that was sent after it is
-    acknowledged.
+    """How long each publisher with ack `replicated` needs to resume: the time from the start of the fault to the first
+    ack for a message sent after that start.
 
-    Excludes publishers whose own node was isolated or paused, because they first wait for its response."""
+    Excludes publishers whose own node was isolated or paused, because they first wait for that node's response."""
     away = set(step.nodes) if step.fault in ("isolate", "split", "pause", "stutter") else set()
     for publisher in sorted({each["by"] for each in record.attempts if each["ack"] == "replicated"}):
         mine = [each for each in record.attempts if each["by"] == publisher and each["sent"] is not None]
-        # This includes messages to an isolated node, because they are in flight when the fault starts.
+        # The last message before the fault shows which node the publisher was connected to.
         before = [each for each in mine if each["sent"] <= began]
         if before and max(before, key=lambda each: each["sent"])["node"] in away:
             continue

@@ -1,4 +1,4 @@
-"""Measures how long it takes after a partition until all nodes have the same data."""
+"""Measures how long it takes after a network partition until all nodes have the same data."""
 
 import subprocess
 import threading
@@ -8,10 +8,10 @@ WITHIN = 60
 
 
 class Healing:
-    """Runs `roost cluster await` at the end of each partition, and measures its duration.
+    """Runs `roost cluster await` at the end of each network partition, and measures how long the command takes.
 
-    The next fault stops a running measurement, because it would falsify the result. Plans leave more time than
-    `figures.HEAL_LIMIT`, so a stopped measurement counts as a recovery that was too slow."""
+    If the next fault starts first, the measurement is stopped and the recovery counts as too slow. This is fair,
+    because the pause before the next fault is longer than `figures.HEAL_LIMIT`."""
 
     def __init__(self, program, fronts, say):
         urls = [word for front in fronts for word in ("--url", f"http://{front}")]

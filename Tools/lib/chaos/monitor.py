@@ -43,7 +43,7 @@ class Monitor:
         return next((at for at, states in self.changes[observer] if at > since and states.get(member) == state), None)
 
     def said(self, member, state, since, until):
-        """Whether any node changed a member to this state between two times."""
+        """Whether any node started to report this state for a member between two times."""
         return any(
             since < at <= until and states.get(member) == state
             for changes in self.changes.values() for at, states in changes

@@ -66,8 +66,8 @@ class Network:
         return f"10.99.0.{self.names.index(name) + 1}"
 
     def drop(self, pairs, protocol=None, permille=None):
-        """Drops packets from the first to the second node of each pair: all of them, only `udp` or `tcp`, or this many
-        of 1,000.
+        """Drops packets from the first to the second node of each pair. Drops all packets, only `udp`, only `tcp`, or a
+        given number in every 1,000.
 
         Returns the argument for `restore`."""
         table = f"fault{next(self._numbers)}"

@@ -32,7 +32,8 @@ NEEDS_SWITCH = {"delay", "duplicate", "reorder"}
 NEEDS_SMALL_DISK = {"full"}
 # Complete partitions: no packet passes between two groups of nodes, so their data differs at the end.
 CUTS = {"isolate", "split", "pair"}
-# If a run is long enough, some plans contain one partition of this length.
+# Some plans contain one long network partition: its range of durations in seconds, the share of plans that have it, and
+# the minimum duration of the run.
 LONG_CUT, LONG_CUT_SHARE, LONG_CUT_NEEDS = (60, 120), 0.3, 240
 # The pause between two faults, in seconds, so that the recovery can be measured.
 CALM = (4, 7)
@@ -51,7 +52,7 @@ class Step:
     nodes: tuple
     seconds: float
     amount: float = 0
-    # Whether no other fault is active at the same time. Only then are times measured.
+    # True if no other fault is active at the same time. Reaction times are measured only for these steps.
     alone: bool = True
 
     def __str__(self):

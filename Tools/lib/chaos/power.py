@@ -1,8 +1,8 @@
 """Simulates a power failure: synced data survives, and unsynced data may be lost.
 
-The preloaded library `disk.c` writes an undo journal. This module replays the unsynced part backwards. Files keep the
-data of their last sync, and a random part of the later data, in which one byte may be damaged. Of the unsynced changes
-of file names, a random number of the first ones survives."""
+The preloaded library `disk.c` writes an undo journal. This module replays the unsynced part backwards. Each file keeps
+the data of its last sync and a random part of the later data, in which one byte may be damaged. Unsynced directory
+changes (create, rename, delete) survive up to a random point, and the later ones are undone."""
 
 import os
 from pathlib import Path

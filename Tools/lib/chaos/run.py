@@ -47,9 +47,9 @@ class Settings:
     changes_topics: bool = True
     features: tuple = tuple(FEATURES)
     topics: int = 4
-    # Whether disks report syncs that they do not do. The check must then find lost messages.
+    # Whether disks report success for a sync without performing it. The check must then find lost messages.
     lying_disks: bool = False
-    # Whether to only report slow reactions instead of counting them as violations. A busy machine is also slow.
+    # If true, slow reactions are reported but do not count as violations. Use this on a busy machine.
     untimed: bool = False
 
 
@@ -235,7 +235,8 @@ class Run:
         time.sleep(max(0, start + self.settings.seconds - time.monotonic()))
 
     def _after(self, step, ended):
-        """Measures the recovery after a partition, and after a disk fault the time until the node accepts messages."""
+        """Measures the recovery from a fault. After a network partition, this is the time until all nodes have the same
+        data. After a disk fault, it is the time until the node accepts messages."""
         if step.fault in plan.CUTS and step.alone:
             self.healing.begin(step)
         if step.fault not in ("full", "readonly", "slow-sync"):
@@ -299,7 +300,7 @@ class Run:
 
     def _check_features(self, record, readers):
         self.healing.join()
-        # A partition counts as ended only when all nodes have the same data again.
+        # A network partition counts as ended only when all nodes have the same data again.
         timeline = Timeline(
             (step, began, self.ends[step] + self.healing.times.get(step, 0)) for step, began in self.events
         )

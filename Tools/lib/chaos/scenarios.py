@@ -9,7 +9,8 @@ NAMES = ("kills", "power", "blackout", "partitions", "pauses", "loss")
 # The pause after each fault, in seconds.
 CALM = 5.0
 CALM_AFTER_CUT = 15.0
-# The durations in `partitions`, which alternates between isolating a node and separating two nodes.
+# The durations of the faults in the scenario `partitions`. It alternates between isolating one node and separating two
+# nodes from each other.
 CUT_SECONDS = (5, 15, 30, 60, 120)
 
 

@@ -1,11 +1,12 @@
-// A switch of Ethernet frames between network namespaces, one TAP device in each, that delays, repeats and reorders.
-// Kernels without sch_netem have nothing else that can.
+// An Ethernet switch that delays, repeats and reorders frames. It connects network namespaces, with one TAP device in
+// each. It is needed because some kernels lack sch_netem.
 //
 //   switch RULES SEED PORT…    PORT is a file below /run/netns, or "-" for the caller's own namespace
 //
-// RULES is a file of PORTS × PORTS rules (source major) that is mapped and read anew for each frame, so that whoever
-// writes there changes the network at once. Port i has the address 02:00:00:00:00:(i+1). A frame that jumps the queue
-// skips its delay; others keep their order. Frames beyond the bound on those under way are dropped, as any switch does.
+// RULES is a file with one rule for each pair of ports, ordered by source port and then by destination port. The switch
+// maps the file and reads the rule for each frame, so a change to the file takes effect at once. Port i has the address
+// 02:00:00:00:00:(i+1). To reorder frames, the switch sends some without their delay; all others keep their order. If
+// too many frames are waiting, it drops new ones.
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
@@ -40,7 +41,7 @@ static int64_t now_us(void) {
   return reading.tv_sec * 1000000LL + reading.tv_nsec / 1000;
 }
 
-// The random numbers of splitmix64.
+// Returns the next random number (splitmix64).
 static uint64_t draw(void) {
   uint64_t z = state += 0x9E3779B97F4A7C15ULL;
   z = (z ^ (z >> 30)) * 0xBF58476D1CE4E5B9ULL;

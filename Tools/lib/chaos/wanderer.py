@@ -24,8 +24,8 @@ class World:
 
 
 class Wanderer:
-    """A client that opens one session after another. Subclasses implement `visit`, which returns to move to the next
-    node."""
+    """A client that opens one session after another. Subclasses implement `visit`. When `visit` returns, the client
+    moves to the next node."""
 
     def __init__(self, world, kind, number):
         self.name = f"{kind}-{number}"

@@ -14,13 +14,15 @@ TOPIC, GROUP = "chaos/jobs", "workers"
 LETTERS = f"$dead/{TOPIC}"
 RATE = 15
 WORKERS = 4
-# The ack timeout of the members. After five timeouts a job becomes a dead letter, so long partitions must not reach
-# this.
+# The ack timeout of the members. After five timeouts, a job becomes a dead letter. The value must be high enough that a
+# long network partition does not cause five timeouts.
 ACK_SECONDS = 5
-# The first member keeps one job open for this long while it processes others. It has a longer ack timeout.
+# The first member leaves one job unacknowledged for `HOLD_SECONDS` while it processes others. This member therefore has
+# a longer ack timeout.
 HOLD_SECONDS, HOLDER_ACK_SECONDS = 60, 600
-# A job must not be delivered again if no fault was active from `WELL_AFTER` seconds before to `WELL_BEFORE` seconds
-# after its ack. A node that dies may lose the acks of the last second.
+# An acknowledged job may be delivered again only if a fault was active around the time of the ack: from `WELL_AFTER`
+# seconds before the ack to `WELL_BEFORE` seconds after it. For example, a node that dies may lose the acks of its last
+# second.
 WELL_BEFORE, WELL_AFTER = 2, 3
 
 
@@ -77,7 +79,8 @@ class Jobs(Feature):
 
 
 class Worker(Wanderer):
-    """A member of the group that acknowledges immediately. The first one keeps one job open for a long time."""
+    """A member of the group that acknowledges jobs immediately. As an exception, the first member holds one job for a
+    long time."""
 
     is_done = False
 
@@ -116,8 +119,8 @@ class Worker(Wanderer):
     async def _acknowledge(self, opened, job, ident):
         if opened.over.is_set():
             return
-        # The node may count an ack whose response is lost. This includes a task that is cancelled because the member
-        # moves to another node.
+        # The node may have processed an ack even if no response arrives. This also happens when this task is cancelled
+        # because the member moves to another node.
         outcome = "unanswered"
         try:
             answer = await opened.ask("ack", ackId=ident)

@@ -13,10 +13,10 @@ TOPIC = "requests"
 # There are fewer responders than nodes, so some requests must go to another node.
 REQUESTERS, RESPONDERS = 3, 2
 PAUSE = 0.3
-# The timeout of a request, and the additional time after which it counts as never ended. A node may be paused for 20 s,
-# which delays its response.
+# The timeout of a request, and the extra time to wait before the request counts as stuck. The extra time is needed
+# because a node may be paused for 20 s.
 TIMEOUT, GRACE = 10, 30
-# A request must reach a responder if it has been connected and reachable for this many seconds before.
+# A responder counts as available for a request if it has been connected and reachable for this many seconds.
 SETTLED = 5
 
 

@@ -8,8 +8,8 @@ from chaos.features.feature import Feature
 
 TOPIC, TOLD = "schedules/beat", "$schedules"
 INTERVAL = 1.0
-# Messages may be missing in the last seconds before the schedule is removed, because a node that takes over needs time
-# to notice.
+# Messages that were due in this many seconds before the schedule's removal may be missing. If a node fails, another
+# node needs some time to notice and take over.
 LAST = 10
 
 
@@ -64,7 +64,7 @@ class Schedules(Feature):
                 yield Violation(f"{node} lacks {len(missed)} firings of a schedule: {_times(missed)}")
 
     def _expected(self, fired, timeline):
-        """The due times without a message. Excludes the times without a majority."""
+        """The due times for which no message was published. Excludes the times when all nodes were down."""
         offset = time.time() - time.monotonic()
         dark = [(began + offset, ended + offset) for began, ended in timeline.of("blackout")]
         due = self.first_due

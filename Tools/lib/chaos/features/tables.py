@@ -10,8 +10,8 @@ from chaos.features.feature import Feature
 from chaos.wanderer import Wanderer
 
 TABLE = "tables/rows"
-# The writers write this many rows for this many seconds, and then never again. So an error in a subscriber's copy
-# remains visible.
+# The writers switch to `ROWS` new rows every `ROW_SECONDS` seconds, and never return to the old rows. So no later write
+# can hide an error in a subscriber's copy.
 ROWS, ROW_SECONDS = 5, 10
 WRITERS, FOLLOWERS = 3, 3
 PAUSE = 0.2
@@ -82,7 +82,8 @@ class TableFollower(Wanderer):
         if not (data := await self.subscribe(opened, node, topicName=TABLE, **start)):
             return
         self.write("connected", node=node, since=self.cursor, cursor=data["cursor"])
-        # Do not merge: the reply omits partitions that this node has not seen, and they must be read again.
+        # Replaces the old cursor instead of merging it. The new cursor omits the partitions that this node has not
+        # seen, and the client must read those again.
         self.cursor = dict(data["cursor"])
         self.opened = opened
         while frame := await self.told(opened):
