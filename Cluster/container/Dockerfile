@@ -10,8 +10,8 @@ RUN --mount=type=bind,target=/package \
     apt-get update \
     && apt-get install --yes --no-install-recommends /package/roost_*.deb ca-certificates
 
-# Collect the files of the final image in /image. The licences and package records of the libraries come along:
-# vulnerability scanners look for the records in status.d.
+# Collect the files of the final image in /image. The licences and package records of the libraries are included,
+# because vulnerability scanners look for these records in status.d.
 RUN set -e; \
     libraries=$(ldd /usr/bin/roost | grep --only-matching '/[^ ]*'); \
     mkdir --parents /image/var/lib/dpkg/status.d; \

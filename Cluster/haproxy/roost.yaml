@@ -11,7 +11,7 @@ cluster-key-file: [/etc/roost/cluster.key]
 auth-secret-file: /etc/roost/secret
 users-file: /etc/roost/users
 
-# The proxy whose X-Forwarded-For header the node trusts, and the origin of the pages that it serves.
+# The proxy whose X-Forwarded-For header the node trusts, and the origin of the web pages that the proxy serves.
 trusted-proxies: [10.0.0.10]
 origins: ["https://roost.example"]
 

@@ -16,7 +16,8 @@ spec:
     spec:
       # A stopping node moves its clients to other nodes and finishes replication.
       terminationGracePeriodSeconds: 60
-      # Otherwise a service named `roost-ui` would create environment variables that look like settings of the nodes.
+      # With service links, a service named `roost-ui` would create variables such as ROOST_UI_SERVICE_HOST, which look
+      # like Roost settings.
       enableServiceLinks: false
       securityContext:
         runAsNonRoot: true
