@@ -28,7 +28,7 @@ let isAtEnd = true; // whether the list is scrolled to the newest message, and f
 
 // Logging in
 
-/** The token from the URL, which is then removed from it, or from an earlier login in this tab. */
+/** Takes the token out of the URL. If the URL has none, returns the token of an earlier login in this tab. */
 function tokenOfPage() {
   const address = new URL(location.href);
   const given = address.searchParams.get("token");
@@ -236,7 +236,7 @@ function showGap(gap) {
   insert(element("li", "lost", `${count} messages are lost (${gap.reason}).`));
 }
 
-/** Inserts an item by its time: after moving to another node, older messages can still arrive. */
+/** Inserts an item in time order, because older messages can still arrive after a move to another node. */
 function insert(item, isFirst = false) {
   const list = find("messages");
   let after = list.lastElementChild;
@@ -289,7 +289,7 @@ async function send(topic, message, item, messageId) {
   } catch (error) {
     const again = element("button", "", "Try again");
     again.type = "button";
-    // The same message id, so that the message is not published twice if the first attempt did succeed.
+    // The retry uses the same message id, so the message is not published twice if the first attempt succeeded.
     again.onclick = () => send(topic, message, item, error.messageId);
     state.replaceChildren(`Not sent: ${error.message} `, again);
   }
