@@ -2,7 +2,8 @@ import Model
 
 // Gives the parts that trace messages a view of the other parts.
 //
-// The methods that the path of a message calls are never inlined, so that the view takes no room in its stack frames.
+// The two `trace` methods are never inlined, so that the view does not enlarge the stack frames of publishing and live
+// delivery.
 
 extension Shard {
     var view: LoopView {
@@ -59,6 +60,7 @@ extension Shard {
 
     @inline(never)
     func trace(_ item: Sequenced, _ message: Message, _ topic: TopicIndex, _ turn: inout Turn) {
+        guard monitoring.watches.includes(message.topic) else { return }
         monitoring.watches.trace(item, message, topic, view, &turn)
     }
 }

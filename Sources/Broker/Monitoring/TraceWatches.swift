@@ -46,6 +46,9 @@ struct TraceWatches {
     /// Whether no trace needs events from this loop.
     var isEmpty: Bool { watches.isEmpty }
 
+    /// Whether any trace covers the messages of a topic.
+    func includes(_ topic: TopicName) -> Bool { watches.contains { $0.subject.includes(topic) } }
+
     /// When the next trace order expires unless it is renewed.
     private var nextEnd: MonotonicTime { watches.map(\.end).min() ?? .distantFuture }
 
