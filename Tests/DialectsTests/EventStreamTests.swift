@@ -46,12 +46,12 @@ struct EventStreamTests {
 
     @Test("ignores a refused subscription to schedules, unless the client asked for it")
     func schedules() throws {
-        for (items, isTold) in [([:], false), (["topics": "$schedules/#"], true)] as [([String: String], Bool)] {
+        for (items, isReported) in [([:], false), (["topics": "$schedules/#"], true)] as [([String: String], Bool)] {
             let stream = try stream(items).get()
             let request = try #require(stream.initialRequests().last)
             let said = stream.encode(
                 .refused(.permissionDenied(action: "read", topic: "$schedules")), to: request.reference)
-            #expect(said.isEmpty != isTold)
+            #expect(said.isEmpty != isReported)
         }
     }
 

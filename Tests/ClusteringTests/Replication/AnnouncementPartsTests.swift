@@ -19,8 +19,8 @@ struct InterestsTests {
         let came = interests.apply([try change(1, added: ["a", "b"]), try change(2, added: ["a"])])
         let first = try #require(came)
         #expect(first.added.map(\.text).sorted() == ["a", "b"] && first.removed.isEmpty)
-        let isTold = interests.apply([try change(3, removed: ["a"])]) != nil
-        #expect(!isTold)
+        let isReported = interests.apply([try change(3, removed: ["a"])]) != nil
+        #expect(!isReported)
         let went = interests.apply([try change(4, removed: ["a", "b"]), try change(5, added: ["b"])])
         let last = try #require(went)
         #expect(last.removed.map(\.text) == ["a"] && last.added.isEmpty)

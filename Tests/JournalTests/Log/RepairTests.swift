@@ -159,8 +159,8 @@ struct RepairTests {
         let found = try log.examineSuspects()
         let chunk = try log.scan(scan)
         #expect(chunk.isHeldUp && !chunk.isAtEnd)
-        let isTold = chunk.items.contains { if case .absent = $0 { true } else { false } }
-        #expect(!isTold)
+        let isReported = chunk.items.contains { if case .absent = $0 { true } else { false } }
+        #expect(!isReported)
         for run in found.wanted { log.resolve(run, .unavailable) }
         #expect(try log.scan(scan).isHeldUp)
         for run in found.wanted { log.resolve(run, .settled) }

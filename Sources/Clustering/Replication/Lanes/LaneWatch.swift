@@ -6,7 +6,7 @@ struct LaneWatch {
     /// When the connection to a peer stopped working, and whether the outage was reported.
     private struct Outage {
         let since: MonotonicTime
-        var isTold = false
+        var isReported = false
     }
 
     /// What to report about a peer.
@@ -22,15 +22,15 @@ struct LaneWatch {
     /// - Returns: `down` once per outage, when the outage has lasted for `limit`. Returns `up` when a reported outage
     ///   has ended.
     mutating func observe(_ peer: NodeID, isUp: Bool, limit: Duration, at now: MonotonicTime) -> Finding? {
-        guard !isUp else { return outages.removeValue(forKey: peer)?.isTold == true ? .up : nil }
+        guard !isUp else { return outages.removeValue(forKey: peer)?.isReported == true ? .up : nil }
         let outage = outages[peer] ?? Outage(since: now)
-        let isDue = !outage.isTold && now - outage.since >= limit
-        outages[peer] = Outage(since: outage.since, isTold: outage.isTold || isDue)
+        let isDue = !outage.isReported && now - outage.since >= limit
+        outages[peer] = Outage(since: outage.since, isReported: outage.isReported || isDue)
         return isDue ? .down : nil
     }
 
     /// Whether the connection to a peer has been reported as down.
-    func isDown(_ peer: NodeID) -> Bool { outages[peer]?.isTold == true }
+    func isDown(_ peer: NodeID) -> Bool { outages[peer]?.isReported == true }
 
     /// Forgets all members that are not in `living`. The connection to a dead member does not matter.
     mutating func keep(_ living: Set<NodeID>) {

@@ -230,7 +230,7 @@ package final class CentrifugoConversation: Dialect {
     // MARK: Replies and notices
 
     package func steps(for reply: Reply, to reference: RequestReference) -> [DialectStep] {
-        switch (outbox.takePurpose(of: reference), reply) {
+        switch (outbox.removePurpose(of: reference), reply) {
         case (nil, _): break
         case (.connect, _): finishConnecting()
         case (.subscription(let topic), _):

@@ -49,7 +49,7 @@ struct CentrifugoOutbox {
     }
 
     /// Removes and returns a request's purpose. Any further reply to the same request finds nil.
-    mutating func takePurpose(of reference: RequestReference) -> Purpose? {
+    mutating func removePurpose(of reference: RequestReference) -> Purpose? {
         reference.batch.flatMap { pending.removeValue(forKey: $0) }
     }
 

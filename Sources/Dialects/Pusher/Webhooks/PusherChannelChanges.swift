@@ -85,7 +85,7 @@ struct PusherChannelChanges {
     }
 
     /// Removes and returns the changes whose delay is over.
-    mutating func takeDue(at now: MonotonicTime) -> [Change] {
+    mutating func removeDue(at now: MonotonicTime) -> [Change] {
         var changes: [Change] = []
         while let (change, due) = departures.first, due <= now || departures.count > Self.heldLimit {
             departures.removeFirst()

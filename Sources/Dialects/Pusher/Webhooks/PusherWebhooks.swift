@@ -111,7 +111,7 @@ package struct PusherWebhooks {
 
     /// Does everything that is due, and starts requests. Call it several times a second.
     package mutating func advance(to now: Now, into effects: inout [Effect]) {
-        for change in changes.takeDue(at: now.monotonic) { route(change, at: now.monotonic, into: &effects) }
+        for change in changes.removeDue(at: now.monotonic) { route(change, at: now.monotonic, into: &effects) }
         standby.expire(at: now.monotonic)
         doneEarly.expire(at: now.monotonic)
         presumedGone.expire(at: now.monotonic)
