@@ -21,6 +21,10 @@ let safeReadAccessors: [SwiftSetting] = [
     .unsafeFlags(["-Xfrontend", "-disable-large-loadable-types-reg2mem"], .when(configuration: .debug))
 ]
 
+/// Compiles the code of a test target without optimization, even in a release build. The modules under test are still
+/// optimized. Use it for tests that take longer to optimize than to run.
+let quickToCompile: [SwiftSetting] = [.unsafeFlags(["-Onone", "-Xfrontend", "-disable-large-loadable-types-reg2mem"])]
+
 let package = Package(
     name: "roost",
     products: [
@@ -99,15 +103,20 @@ let package = Package(
         // Tests, fastest first; the simulator runs whole clusters in one process under a virtual clock.
         .testTarget(name: "ModelTests", dependencies: ["Model"]),
         .testTarget(name: "JSONTests", dependencies: ["JSON", "Model"]),
-        .testTarget(name: "WebSocketTests", dependencies: ["CZlib", "Model", "WebSocket"]),
+        .testTarget(
+            name: "WebSocketTests", dependencies: ["CZlib", "Model", "WebSocket"], swiftSettings: quickToCompile),
         .testTarget(name: "RoostClientTests", dependencies: ["JSON", "Model", "RoostClient"]),
         .target(
             name: "Simulator", dependencies: ["Broker", "Clustering", "Dialects", "JSON", "Journal", "Model"],
             path: "Tests/Simulator"),
-        .testTarget(name: "JournalTests", dependencies: ["Journal", "Model", "Runtime", "Simulator"]),
-        .testTarget(name: "ClusteringTests", dependencies: ["Clustering", "Journal", "Model"]),
-        .testTarget(name: "BrokerTests", dependencies: ["Broker", "JSON", "Model"]),
-        .testTarget(name: "DialectsTests", dependencies: ["Broker", "Dialects", "JSON", "Model"]),
+        .testTarget(
+            name: "JournalTests", dependencies: ["Journal", "Model", "Runtime", "Simulator"],
+            swiftSettings: quickToCompile),
+        .testTarget(
+            name: "ClusteringTests", dependencies: ["Clustering", "Journal", "Model"], swiftSettings: quickToCompile),
+        .testTarget(name: "BrokerTests", dependencies: ["Broker", "JSON", "Model"], swiftSettings: quickToCompile),
+        .testTarget(
+            name: "DialectsTests", dependencies: ["Broker", "Dialects", "JSON", "Model"], swiftSettings: quickToCompile),
         .testTarget(name: "SimulationTests", dependencies: ["Model", "Simulator"]),
         .testTarget(
             name: "RuntimeTests",
@@ -115,7 +124,7 @@ let package = Package(
                 "Broker", "Clustering", "CNanomsg", "COpenSSL", "Dialects", "JSON", "Journal", "Model", "Runtime",
                 "Simulator", "WebSocket", .product(name: "NIOEmbedded", package: "swift-nio"),
                 .product(name: "Logging", package: "swift-log"),
-            ]),
+            ], swiftSettings: quickToCompile),
     ],
     swiftLanguageModes: [.v6]
 )
