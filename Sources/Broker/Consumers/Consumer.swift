@@ -3,15 +3,14 @@ import Model
 
 /// A consumer that is open on this event loop.
 ///
-/// This is a class, so that one call can change both a consumer and other parts of the shard. Between two inputs to the
-/// shard, only ``Consumers`` keeps a reference to the consumer.
+/// This is a class, so that one call can change both a consumer and other parts of the shard. Only ``Consumers`` keeps
+/// a lasting reference to it.
 final class Consumer {
     enum Stage {
         /// The consumer directory has not yet answered the request to open the consumer.
         case claiming
-        /// The directory has written a record that names the consumer's new holder (its connection). The consumer is
-        /// waiting for that record to be replicated. In this stage, the consumer also looks for the topics in which it
-        /// has unread messages.
+        /// The consumer directory has recorded which connection now holds the consumer. The consumer is waiting for
+        /// that record to be replicated. Meanwhile, it looks for the topics in which it has unread messages.
         case resuming(OpenedConsumer)
         case open
     }
@@ -29,7 +28,7 @@ final class Consumer {
     var saves: ConsumerSaves
     /// The queued steps of `open`, `subscribe` and `unsubscribe` commands that have not finished, in order.
     var steps = Deque<ConsumerStep>()
-    /// Opaque data that the protocol stores with the consumer.
+    /// Opaque data that the client's protocol (such as MQTT) stores with the consumer.
     var state: [UInt8] = []
     /// The ids of the latest sessions that held the consumer, oldest first.
     var sessions: [String] = []
@@ -61,7 +60,7 @@ final class Consumer {
         return (snapshot, progress.deliveries.last?.id.serial ?? 0)
     }
 
-    /// The subscriptions that want a message. Subscriptions to groups are left out.
+    /// The subscriptions that want a message. Subscriptions that belong to a group are left out.
     func subscriptions(for message: Message) -> [ConsumerSubscription] {
         if let session = message.excludedSession, sessions.contains(session) { return [] }
         let matches = subscriptions.matching(message.topic)
@@ -69,8 +68,8 @@ final class Consumer {
         return matches.filter { !$0.skipsOwn }
     }
 
-    /// Returns the guarantee with which to deliver a message. This is the highest guarantee among the subscriptions,
-    /// unless the publisher has chosen a lower one.
+    /// Returns the delivery guarantee (QoS) for a message: the highest guarantee among the subscriptions. If the
+    /// publisher has asked for a lower guarantee, that one applies.
     func guarantee(of message: Message, for subscriptions: [ConsumerSubscription]) -> DeliveryGuarantee {
         let wanted = subscriptions.lazy.map(\.guarantee).max() ?? .unacknowledged
         guard wanted > .unacknowledged, let name = options.guaranteeHeader,

@@ -13,13 +13,13 @@ package enum ConsumerCommand: Sendable {
     /// not exist.
     case subscribe([ConsumerSubscription])
     case unsubscribe([ConsumerSubscription.ID])
-    /// Completes a delivery and frees its number.
+    /// Completes the delivery with this number. The number can then be reused.
     case acknowledge(UInt16)
     /// Confirms that the client has received an exactly-once delivery. When the confirmation is replicated, the session
     /// gets ``ConsumerNotice/released(_:)``. The client then acknowledges the delivery.
     case confirmReceipt(UInt16)
-    /// Delivers a message that the protocol has read itself, such as a retained message. The delivery carries `tag`,
-    /// which has 1 to 255 bytes.
+    /// Queues a message that does not come from the consumer's subscriptions, such as a retained message. The caller
+    /// chooses `tag` (1 to 255 bytes) and gets it back with the delivery.
     case enqueue(Sequenced, DeliveryGuarantee, tag: [UInt8])
     /// Replaces the opaque state that the protocol stores with the consumer, at most 64 KiB. The reply is sent when the
     /// state is replicated.
@@ -47,8 +47,8 @@ package struct ConsumerOptions: Sendable {
     /// header's value is the raw value of a ``DeliveryGuarantee``. Messages without the header get the guarantee of the
     /// subscription.
     package var guaranteeHeader: String?
-    /// Whether a resumed consumer also receives the messages with the guarantee `unacknowledged` (QoS 0) that were
-    /// published while it had no connection.
+    /// Whether a resumed consumer also receives the QoS 0 messages that were published while it had no connection. (QoS
+    /// 0 is the guarantee `unacknowledged`.)
     package var queuesUnacknowledged = true
     package var will: LastWill?
 
@@ -80,8 +80,8 @@ package enum DeliveryGuarantee: UInt8, Comparable, Sendable {
     case unacknowledged
     /// The message is delivered again until the client acknowledges it.
     case atLeastOnce
-    /// Before the node sends the message, it replicates the number of the delivery. A redelivery from any node then has
-    /// the same number, so the client can recognize it as a duplicate.
+    /// The node replicates the delivery's number before it sends the message. If any node sends the message again, it
+    /// uses the same number, so the client can recognize the duplicate.
     case exactlyOnce
 
     package static func < (left: Self, right: Self) -> Bool { left.rawValue < right.rawValue }
@@ -91,8 +91,8 @@ package enum DeliveryGuarantee: UInt8, Comparable, Sendable {
 package struct ConsumerSubscription: Equatable, Sendable {
     package struct ID: Hashable, Sendable {
         package let filter: TopicFilter
-        /// The name of the group; nil for no group. Each message goes to only one of the consumers with the same filter
-        /// and group.
+        /// The name of the group; nil for no group. Consumers with the same filter and group name share the messages:
+        /// each message goes to only one of them.
         package let group: String?
 
         package init(_ filter: TopicFilter, group: String? = nil) {
@@ -106,7 +106,7 @@ package struct ConsumerSubscription: Equatable, Sendable {
     package let guarantee: DeliveryGuarantee
     /// Whether to skip messages published by the consumer's own connection.
     package let skipsOwn: Bool
-    /// The protocol's own options, at most 1,024 bytes. They are stored, and returned with each delivery.
+    /// Opaque options of the client's protocol, at most 1,024 bytes. They are stored, and returned with each delivery.
     package let options: [UInt8]
 
     package init(_ id: ID, guarantee: DeliveryGuarantee, skipsOwn: Bool = false, options: [UInt8] = []) {
@@ -150,8 +150,8 @@ package struct OpenedConsumer: Sendable {
 /// What a consumer tells its session.
 package enum ConsumerNotice: Sendable {
     case delivery(ConsumerDelivery)
-    /// The message with this number will never be sent again. This notice is repeated each time the consumer is
-    /// resumed, until the client acknowledges the delivery.
+    /// The node will never send the message of this exactly-once delivery again (MQTT's PUBREL). The notice is repeated
+    /// each time the consumer is resumed, until the client acknowledges the delivery.
     case released(UInt16)
     /// An enqueued message was dropped before it was sent, for example because the session may no longer read it.
     case withdrawn
@@ -168,8 +168,8 @@ package struct ConsumerDelivery: Sendable {
     package let guarantee: DeliveryGuarantee
     /// Whether the message may have been sent before.
     package let isRedelivery: Bool
-    /// The subscriptions that match the message. A message is delivered once for all matching subscriptions that have
-    /// no group. For a subscription with a group, it is delivered separately.
+    /// The subscriptions that match the message. All matching subscriptions without a group share one delivery. Each
+    /// subscription with a group gets a delivery of its own.
     package let subscriptions: [ConsumerSubscription]
     /// The tag of ``ConsumerCommand/enqueue(_:_:tag:)``; empty for other messages.
     package let tag: [UInt8]

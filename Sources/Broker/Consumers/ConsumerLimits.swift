@@ -17,10 +17,10 @@ enum ConsumerLimits {
     /// The maximum size of a group member's announcement, which contains the member's roles and its token's `topics`
     /// claim.
     static let announcementBytes = 16 << 10
-    /// The maximum number of queued steps for a consumer's subscribe and unsubscribe requests.
+    /// The maximum number of ``ConsumerStep``s that a consumer can queue for its subscribe and unsubscribe requests.
     static let steps = 50_000
-    /// The limits for a consumer's pending deliveries: their number and their total size. At either limit, the consumer
-    /// accepts no more messages from its protocol or from a group.
+    /// The maximum number and total size of a consumer's pending deliveries. At either limit, the consumer rejects
+    /// `enqueue` commands and messages that a group assigns to it.
     static let enqueued = (count: 20_000, bytes: 16 << 20)
 
     /// The maximum number of deliveries that a consumer can have in flight.
@@ -30,15 +30,15 @@ enum ConsumerLimits {
     static let readAhead = 256
     /// A consumer stops reading when its deliveries in memory reach this size.
     static let windowBytes = 4 << 20
-    /// The size at which no further cursors are added to a consumer's record. When the consumer is resumed, each topic
-    /// without a cursor starts at its oldest message.
+    /// Once a consumer's record has reached this size, the remaining cursors are left out of it. When the consumer is
+    /// resumed, it reads each topic without a cursor from the oldest message.
     static let progressBytes = 1 << 20
     /// How many of its most recent sessions a consumer remembers. ``ConsumerSubscription/skipsOwn`` skips the messages
     /// that these sessions published.
     static let sessions = 4
 
-    /// How long a consumer that has moved to this node waits for messages that its previous node had, but that this
-    /// node has not received yet. After this time, the messages are reported as lost.
+    /// How long a consumer that has moved to this node waits for replication to catch up. Its previous node may have
+    /// had messages that this node has not received yet. After this time, those messages are reported as lost.
     static let replicationWait: Duration = .seconds(60)
     /// How often a resumed consumer checks for the missing messages during ``replicationWait``.
     static let replicationPoll: Duration = .milliseconds(50)

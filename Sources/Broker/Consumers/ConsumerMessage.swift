@@ -15,14 +15,15 @@ package enum DirectoryMessage: Sendable {
     case open(ConsumerKey, OpenRequest)
     /// Stores the consumer's progress. Answered by `saved`. A consumer has one save in flight at a time.
     case save(ConsumerKey, ConsumerAddress, ConsumerSnapshot)
-    /// Releases the consumer, or cancels `open`. Values that are nil stay as they are.
+    /// Detaches the consumer from its connection, or cancels `open`. A nil value leaves the stored value unchanged.
     case close(ConsumerKey, ConsumerAddress, ConsumerSnapshot?, expiry: Duration?, keepsWill: Bool)
 
-    /// Answers `open`. The directory later sends `saved`, once the record with the consumer's new holder is replicated.
+    /// Answers `open`. The directory then records which connection holds the consumer, and sends `saved` when that
+    /// record is replicated.
     case granted(ConsumerID, generation: UInt64, resuming: ConsumerSnapshot?)
     /// Reports that a write is replicated, or why `open` or `save` failed.
     case saved(ConsumerID, Refusal?)
-    /// Tells a consumer to close, because somebody else has opened it.
+    /// Tells a consumer to close, because another connection has opened it.
     case evicted(ConsumerID)
 
     package struct OpenRequest: Sendable {
@@ -39,7 +40,7 @@ package enum DirectoryMessage: Sendable {
 package enum ConsumerMessage: Sendable {
     /// Asks a node's directory for its record of a consumer.
     case inquiry(ConsumerKey, Inquiry, to: Origin)
-    /// Answers an inquiry. If `isTaken` is true, the node that asked must give up its attempt to open or clean up the
+    /// Answers `inquiry`. If `isTaken` is true, the asking node must give up its attempt to open or clean up the
     /// consumer.
     case answer(ConsumerKey, number: UInt64, from: Origin, ConsumerRecord?, isTaken: Bool)
     /// Tells a new member that its group has started.

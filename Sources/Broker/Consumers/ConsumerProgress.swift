@@ -8,7 +8,7 @@ struct ConsumerProgress {
     /// The ids of the latest sessions that held the consumer.
     var sessions: [String] = []
     var lastNumber: UInt16 = 0
-    /// The messages that the consumer has read, but that the client has not acknowledged yet, in order.
+    /// The messages that the consumer has read from its topics and that the client has not acknowledged yet, in order.
     var deliveries: [PendingDelivery] = []
     /// How far the consumer has read. A topic without a cursor starts at its oldest message.
     var cursors: [TopicName: Cursor] = [:]
@@ -91,7 +91,7 @@ extension ConsumerProgress {
     }
 }
 
-/// Writes a partition in full the first time, and as a small number after that.
+/// Encodes partitions compactly. The first mention of a partition is written in full, and later mentions as an index.
 private struct PartitionNumbers {
     private var numbers: [Partition: Int] = [:]
     private var partitions: [Partition] = []

@@ -2,11 +2,11 @@ import Model
 
 /// How far a consumer has read in each topic.
 ///
-/// A consumer takes messages from the live stream while its window has room. If a message arrives while the window is
-/// full, the consumer falls behind in the message's topic. It later reads the missed messages from the log, one page at
-/// a time, and rotates among the topics in which it is behind.
+/// A consumer takes new messages as they arrive (the live stream) while its delivery window has room. If a message
+/// arrives while the window is full, the consumer falls behind in that topic. It later reads the missed messages from
+/// the log. If it is behind in several topics, it reads one page from each in turn.
 struct ConsumerReader {
-    /// What the running read is for.
+    /// Why a read from the log was started.
     enum Purpose {
         case backlog(TopicName)
         /// Loads the messages for deliveries that were restored from the consumer's record.
@@ -30,8 +30,7 @@ struct ConsumerReader {
     /// Topics whose backlog is set aside, because no member of the group may consume them.
     private var parked = ArrivalList<TopicName>()
     private var running: (id: ReadID, purpose: Purpose)?
-    /// When the consumer stops waiting for messages that its previous node had, but that this node has not received
-    /// yet.
+    /// Until when a resumed consumer waits for missing messages to be replicated from its previous node to this node.
     private(set) var waitsUntil = MonotonicTime.zero
     /// This node's sequence number when the consumer was opened.
     private(set) var openedAfter: UInt64 = 0
@@ -122,7 +121,7 @@ struct ConsumerReader {
 
     mutating func readStarted(_ id: ReadID, for purpose: Purpose) { running = (id, purpose) }
 
-    /// Returns what a read was for; nil if it is no longer wanted.
+    /// Ends a read from the log and returns why it was started; nil if its result is no longer needed.
     mutating func readEnded(_ id: ReadID) -> Purpose? {
         guard running?.id == id else { return nil }
         return running.take()?.purpose

@@ -9,7 +9,7 @@ struct ConsumerSaves {
         /// Allows the exactly-once deliveries up to this serial number to be sent.
         case send(through: UInt64)
         case release(PendingDelivery.ID)
-        /// The group's starting point is stored, so tell its members that the group has started.
+        /// Tells the members of a group that it has started. The save contains the position from which the group reads.
         case admitMembers
     }
 
@@ -25,7 +25,7 @@ struct ConsumerSaves {
     private let id: ConsumerID
     private var dueAt = MonotonicTime.distantFuture
     private var waiting: [Action] = []
-    /// The actions to run when the save in flight is replicated; nil if no save is in flight.
+    /// The actions to run when the current save has been replicated; nil if no save is in progress.
     private var inFlight: [Action]?
     private var lastSize = 0
     private var earliest = MonotonicTime.zero
@@ -56,13 +56,14 @@ struct ConsumerSaves {
         (inFlight, waiting, dueAt, lastSize) = (waiting + [.send(through: serial)], [], .distantFuture, size)
     }
 
-    /// Returns the actions of the save that is now replicated.
+    /// Notes that the current save has been replicated. Returns the actions that were waiting for it.
     mutating func succeeded(_ turn: inout Turn) -> [Action] {
         turn.schedule(.consumer(id, .save), at: dueAt)
         return inFlight.take() ?? []
     }
 
-    /// Schedules another attempt. Returns the requests to refuse.
+    /// Notes that the current save has failed, and schedules another attempt. Returns the requests that must be
+    /// refused.
     mutating func failed(_ turn: inout Turn) -> [RequestReference] {
         var (refused, kept): ([RequestReference], [Action]) = ([], [])
         for action in inFlight.take() ?? [] {

@@ -10,7 +10,8 @@ struct ConsumerSubscriptions {
     private var starting: Set<ID> = []
     /// Why subscriptions failed to start. Each reason is kept until the reply is sent.
     private var failures: [ID: Refusal] = [:]
-    /// The filters for which this consumer has asked other nodes to forward the messages of memory topics.
+    /// The filters for which this consumer has asked other nodes to forward messages. This is needed for in-memory
+    /// topics, whose messages go only to nodes that ask for them.
     private var interests: Set<TopicFilter> = []
     /// The presence entry of each subscription to a group.
     private(set) var memberships: [ID: PresenceKey] = [:]
@@ -33,13 +34,13 @@ struct ConsumerSubscriptions {
 
     subscript(id: ID) -> ConsumerSubscription? { all[id] }
 
-    /// The subscription to a group.
+    /// The consumer's subscription that belongs to this group.
     subscript(group: ConsumerKey) -> ConsumerSubscription? {
         guard case .group(let filter, let name) = group else { return nil }
         return all[ID(filter, group: String(decoding: name, as: UTF8.self))]
     }
 
-    /// The subscriptions that match a topic. Subscriptions to groups are left out.
+    /// The subscriptions that match a topic. Subscriptions that belong to a group are left out.
     mutating func matching(_ topic: TopicName) -> [ConsumerSubscription] {
         if let lastMatch, lastMatch.topic == topic { return lastMatch.subscriptions }
         let found = ([TopicFilter(topic)] + wildcards.matching(topic)).compactMap { all[ID($0)] }
@@ -77,8 +78,11 @@ struct ConsumerSubscriptions {
         return true
     }
 
-    /// Removes a subscription. Returns nil if the subscription did not exist. Otherwise, returns what the caller must
-    /// still withdraw: the request that other nodes forward messages (`holdsInterest`), and the group membership.
+    /// Removes a subscription.
+    ///
+    /// - Returns: nil if the subscription did not exist. Otherwise, what the caller must still clean up. If
+    ///   `holdsInterest` is true, the other nodes are still forwarding messages for the filter. `membership` is the
+    ///   subscription's presence entry in its group.
     mutating func remove(_ id: ID) -> (holdsInterest: Bool, membership: PresenceKey?)? {
         guard let removed = all.removeValue(forKey: id) else { return nil }
         account(for: removed, times: -1)
@@ -93,7 +97,8 @@ struct ConsumerSubscriptions {
         lastMatch = nil
     }
 
-    /// Returns whether the interest is new.
+    /// Records that this consumer asks other nodes to forward a filter's messages. Returns false if it has already
+    /// asked.
     mutating func addInterest(_ filter: TopicFilter) -> Bool { interests.insert(filter).inserted }
 
     func holdsInterest(_ filter: TopicFilter) -> Bool { interests.contains(filter) }
@@ -110,6 +115,6 @@ struct ConsumerSubscriptions {
 }
 
 extension ConsumerSubscription {
-    /// The approximate size in a record, in bytes.
+    /// The approximate number of bytes that the subscription takes in the consumer's record.
     fileprivate var size: Int { id.filter.text.utf8.count + (id.group?.utf8.count ?? 0) + options.count + 8 }
 }

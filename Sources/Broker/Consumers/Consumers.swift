@@ -31,7 +31,10 @@ package struct Consumers {
         }
     }
 
-    /// - Parameter delay: if the consumer is a dispatcher, when to check whether this loop must open it again.
+    /// Removes a consumer from this loop.
+    ///
+    /// - Parameter delay: used only if the consumer is a group's dispatcher. After this delay, the loop checks whether
+    ///   it must open the dispatcher again.
     mutating func remove(_ consumer: Consumer, reopenDispatcherAfter delay: Duration, _ turn: inout Turn) {
         all[consumer.id] = nil
         if let client = consumer.client { ofConnections[client.connection] = nil }
@@ -101,7 +104,8 @@ package struct Consumers {
 }
 
 extension Topics {
-    /// The next topics that match a filter. An exact name needs no search.
+    /// Returns the next batch of topic names that match a filter, starting after `last`. A filter without wildcards
+    /// needs no search.
     func portion(matching filter: TopicFilter, after last: TopicName?, limit: Int) -> TopicNames.Portion {
         guard let name = filter.exact else { return names.matching(filter, after: last, limit: limit) }
         return TopicNames.Portion(names: index(of: name) == nil ? [] : [name])

@@ -1,11 +1,11 @@
 import DequeModule
 import Model
 
-/// The messages that a consumer has read, but that its client has not acknowledged yet. Each message keeps the same
-/// 16-bit number until it is acknowledged. Messages are sent in the order in which they were added.
+/// The messages that a consumer has read from its topics and that its client has not acknowledged yet. Each message
+/// keeps the same 16-bit number until it is acknowledged. Messages are sent in the order in which they were added.
 struct DeliveryWindow {
-    /// The maximum number of deliveries in a record. The window can hold more than this only if the protocol has
-    /// enqueued messages.
+    /// The maximum number of deliveries that are stored in the consumer's record. The window can hold more than this
+    /// only because of `enqueue` commands.
     static let storedLimit = ConsumerLimits.window + 2 * ConsumerLimits.readAhead
 
     /// The maximum number of deliveries in flight.
@@ -17,10 +17,9 @@ struct DeliveryWindow {
     private var bytes = 0
     /// How many of the deliveries come from groups.
     private(set) var assignedCount = 0
-    /// The serial number of the last delivery that is part of a replicated save. All earlier deliveries are replicated
-    /// too.
+    /// The deliveries up to this serial number have been saved and replicated.
     private(set) var savedThrough: UInt64 = 0
-    /// A lower bound on the deadlines of the deliveries in flight.
+    /// No delivery in flight times out before this time.
     private(set) var nextTimeout = MonotonicTime.distantFuture
 
     init(size: Int) { self.size = min(max(1, size), ConsumerLimits.window) }
@@ -42,7 +41,7 @@ struct DeliveryWindow {
         return bytes < ConsumerLimits.windowBytes ? room : min(0, room)
     }
 
-    /// Whether there is room for a message from the protocol or from a group.
+    /// Whether there is room for a message from an `enqueue` command, or for a message that a group assigns.
     var acceptsEnqueued: Bool {
         deliveries.count < ConsumerLimits.enqueued.count && bytes < ConsumerLimits.enqueued.bytes
     }
@@ -124,9 +123,9 @@ struct DeliveryWindow {
         (last.number, savedThrough) = (lastNumber, last.serial)
     }
 
-    /// Returns the deliveries whose messages can be loaded from the log in the same read as the message of `first`.
-    /// These deliveries are near the front of the queue and have no message yet. They have the same topic and partition
-    /// as `first`, and the same or a higher offset.
+    /// Returns the deliveries whose messages can be loaded together with the message of `first`, in one read of the
+    /// log. These deliveries are near the front of the queue and have no message yet. They have the same topic and
+    /// partition as `first`, and the same or a higher offset.
     func unloaded(like first: PendingDelivery) -> [PendingDelivery] {
         queue.prefix(ConsumerLimits.readAhead).map { deliveries[$0]! }
             .filter { $0.needsMessage && $0.partition == first.partition && $0.topic == first.topic }

@@ -85,8 +85,8 @@ extension Shard {
     /// Abandons a delivery.
     ///
     /// If an exactly-once delivery may have been sent, the client may still remember its number. The client would then
-    /// mistake a later message with that number for a duplicate. So the node sends `released`, which makes the client
-    /// forget the number, before the number is reused.
+    /// mistake a later message with that number for a duplicate. To prevent this, the node sends `released` before it
+    /// reuses the number. That notice makes the client forget the number.
     func drop(_ delivery: PendingDelivery, of consumer: Consumer, _ turn: inout Turn) {
         let number = delivery.id.number
         if delivery.guarantee == .exactlyOnce, delivery.wasSent || delivery.item == nil {

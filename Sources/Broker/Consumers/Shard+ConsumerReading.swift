@@ -127,7 +127,7 @@ extension Shard {
         return true
     }
 
-    /// Whether a resumed consumer should wait for a message that has not reached this node.
+    /// Whether a resumed consumer should wait for a message that has not been replicated to this node yet.
     private func isOnItsWay(
         _ offset: UInt64, of partition: Partition, in name: TopicName, _ consumer: Consumer, at now: Now
     ) -> Bool {

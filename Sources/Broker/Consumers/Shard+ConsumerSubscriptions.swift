@@ -4,7 +4,7 @@ import Model
 enum ConsumerStep {
     /// Visits the topics that match a filter. Each iteration of the event loop visits a limited number of them.
     case scan(TopicFilter, Scan, after: TopicName? = nil)
-    /// Waits until the other nodes confirm that they forward the messages of the memory topics that match the filter.
+    /// Waits until the other nodes confirm that they forward messages for the filter. In-memory topics need this.
     case awaitInterest(TopicFilter)
     /// Waits until the subscription's group has started.
     case awaitAdmission(ConsumerSubscription.ID, until: MonotonicTime)
@@ -31,7 +31,8 @@ enum ConsumerStep {
 }
 
 extension Shard {
-    /// Adds subscriptions. They receive messages at once. The reply waits until their starting points are replicated.
+    /// Adds subscriptions. They receive messages at once. The reply is sent only when the start position of each
+    /// subscription has been saved and replicated.
     func subscribe(
         _ consumer: Consumer, to subscriptions: [ConsumerSubscription], _ reference: RequestReference,
         _ sessionIndex: SessionIndex, _ turn: inout Turn
@@ -67,7 +68,8 @@ extension Shard {
         serve(consumer, &turn)
     }
 
-    /// Restores a consumer's subscriptions. Called once the record with the consumer's new holder is replicated.
+    /// Restores a consumer's subscriptions. Called when the record that names the consumer's new connection has been
+    /// replicated.
     func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
         for subscription in opened.subscriptions where register(subscription, of: consumer, &turn) {
             consumer.subscriptions.markStarted(subscription.id)
@@ -125,7 +127,8 @@ extension Shard {
         return true
     }
 
-    /// Asks the other nodes to forward a filter's messages, unless the filter names a topic on disk.
+    /// Asks the other nodes to forward a filter's messages. This is skipped if the filter is the name of a topic on
+    /// disk, because those messages reach every node anyway.
     func holdInterest(in filter: TopicFilter, for consumer: Consumer, _ turn: inout Turn) {
         guard filter.exact.flatMap({ topics[$0] })?.definition.durability != .disk,
             consumer.subscriptions.addInterest(filter), let announcement = subscriptions.holdInterest(in: filter, &turn)

@@ -128,7 +128,8 @@ extension Shard {
         consumer.reader.restore(cursors, after: topics.deliveredThrough, at: turn.now.monotonic)
     }
 
-    /// The last generation of a topic that is known to be deleted; 0 if there is none.
+    /// The newest deleted generation of a topic; 0 if none is known. A topic gets a new generation each time it is
+    /// created.
     func deletedGeneration(of name: TopicName) -> UInt32 {
         topics.index(of: name).map { max(1, topics[$0].definition.generation) - 1 }
             ?? ledger.deletedGeneration(of: name)
@@ -256,7 +257,8 @@ extension Shard {
         switch message {
         case .open(let key, let request): directory?.open(key, request, &turn)
         case .save(let key, let address, let snapshot):
-            // The mailbox may contain the record of a newer holder.
+            // Process the records that are waiting for this loop. One of them may say that another connection now holds
+            // the consumer.
             deliver(ledger.drainMailbox(), &turn)
             directory?.save(key, address, snapshot, &turn)
         case .close(let key, let address, let snapshot, let expiry, let keepsWill):
@@ -272,7 +274,8 @@ extension Shard {
     func route(_ message: ConsumerMessage, _ turn: inout Turn) {
         switch message {
         case .inquiry(let key, let inquiry, _):
-            // The answer must include every record that this node has acknowledged.
+            // Process the records that are waiting for this loop, so that the answer includes every record that this
+            // node has acknowledged.
             deliver(ledger.drainMailbox(), &turn)
             directory?.inquired(key, inquiry, &turn)
             deliverDirectoryWrites(&turn)
@@ -296,7 +299,7 @@ extension Shard {
             directory?.inquiryLost(key, number: inquiry.number, to: peer, &turn)
             deliverDirectoryWrites(&turn)
         case .assigned(_, _, let assignment, _, _): returned(assignment, isCompleted: false, &turn)
-        // Nothing to do: whoever waits for one of these messages has a timeout.
+        // Nothing to do: the node that waits for one of these messages will time out.
         case .answer, .admitted, .returned: break
         }
     }
@@ -306,7 +309,7 @@ extension Shard {
     func deliverDirectoryWrites(_ turn: inout Turn) {
         guard let writes = directory?.drainWrites(&turn) else { return }
         for (holder, sequence) in writes {
-            // No client waits for this entry, so its connection and reference are never read.
+            // No client waits for this write, so the connection and the reference are placeholders.
             awaitDurability(
                 .replicated, sequence, .consumerRecord(holder), ConnectionID(index: .max, generation: 0),
                 RequestReference(id: nil, method: ""), &turn)

@@ -4,14 +4,14 @@ import Model
 /// One node's dispatch state for one queue group: queued messages, in-flight messages, and the read position in the
 /// log.
 ///
-/// A message is *outstanding* once it is enqueued. It becomes *settled* when it is acknowledged or abandoned. Settled
-/// messages are not tracked individually. A message counts as settled if it is at or before the cursor ``taken`` and is
-/// not outstanding.
+/// A message is *settled* once it has been acknowledged, or abandoned after too many attempts. The dispatcher keeps no
+/// list of settled messages. Instead, every message up to the cursor ``readThrough`` counts as settled, unless it is
+/// still queued, in flight, or waiting to be written as a dead letter.
 struct GroupDispatcher {
     let key: GroupKey
     let generation: UInt32
-    /// How far the dispatcher has read. Each message up to this cursor was either enqueued here or left to another
-    /// node.
+    /// How far the dispatcher has read. Each message up to this cursor was either enqueued here, or skipped because
+    /// another node dispatches it.
     var readThrough: Cursor
     /// The last local sequence number that the group has read. Used only while it reads from the log.
     var after: UInt64 = 0
@@ -24,8 +24,8 @@ struct GroupDispatcher {
     private(set) var waitingCount = 0
     /// The payload bytes of the waiting messages.
     private(set) var waitingBytes = 0
-    /// Offsets that had already been enqueued when the dispatcher rewound its read position. When the dispatcher reads
-    /// them a second time, it skips them.
+    /// The offsets to skip after the dispatcher has rewound its read position. These messages were already enqueued
+    /// before the rewind.
     var skipped = OffsetRanges()
     /// Offsets that members acknowledged after another node took over the partition. They are not in the group's record
     /// yet.
@@ -91,8 +91,8 @@ struct GroupDispatcher {
         waitingBytes += change * work.bytes
     }
 
-    /// Whether the queue has reached its limits. The limits are first divided by `share`, so a `share` of 2 asks
-    /// whether the queue is at least half full.
+    /// Whether the queue has reached one of `limits`, divided by `share`. For example, a `share` of 2 asks whether the
+    /// queue is at least half full.
     func isFull(_ limits: (messages: Int, bytes: Int), share: Int = 1) -> Bool {
         waitingCount >= limits.messages / share || waitingBytes >= limits.bytes / share
     }

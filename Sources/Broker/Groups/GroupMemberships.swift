@@ -43,10 +43,10 @@ package struct GroupMemberships {
         clients.isEmpty ? nil : clients[connection]?.groups[topic]?.key
     }
 
-    /// Checks the presence limits before a connection joins a queue group. Returns nil if there is room, or if the
-    /// connection is already in a group on this topic.
+    /// Checks the presence limits before a connection joins a queue group, because each membership needs a presence
+    /// entry. Returns nil if there is room, or if the connection is already in a group on this topic.
     ///
-    /// - Parameter announced: how many of this loop's presence entries, of any kind, count against its limit.
+    /// - Parameter announced: the number of presence entries, of any kind, that count towards this loop's limit.
     package func refusal(_ topic: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
         if clients[connection]?.groups[topic] != nil { return nil }
         let limit = settings.presencesPerConnection

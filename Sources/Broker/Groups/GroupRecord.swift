@@ -15,8 +15,7 @@ package struct GroupRecord: Equatable {
         guard let name = try? TopicName("$groups") else { preconditionFailure("$groups is a topic's name") }
         return name
     }()
-    /// How many messages `$groups` keeps. The records of active groups are rewritten long before retention would drop
-    /// them.
+    /// How many messages `$groups` keeps. An active group writes its record again long before this limit would drop it.
     static let retentionMessages: UInt64 = 50_000
 
     package let key: GroupKey
@@ -100,8 +99,8 @@ package struct GroupRecord: Equatable {
             payload: payload, isAwaited: isAwaited)
     }
 
-    /// Merges another node's record of the same group. The result has the earlier of the two starts. A message is
-    /// settled in the result if it is settled in either record.
+    /// Merges another node's record of the same group. The result starts at the earlier of the two start positions. A
+    /// message counts as acknowledged or abandoned if either record says so.
     mutating func merge(_ other: GroupRecord) {
         var other = other
         // `done` covers only the messages after a record's own start. If one record starts at offset 10 and the other
@@ -124,14 +123,15 @@ package struct GroupRecord: Equatable {
         absorbSettled()
     }
 
-    /// For the given partitions, converts `done` to ranges that begin at this record's start.
+    /// For the given partitions, replaces the cursor `done` with an explicit range from `start` to `done`.
     private mutating func openDone(of partitions: Set<Partition>) {
         guard !partitions.isEmpty else { return }
         for partition in partitions { settled.insert(after: start[partition], through: done[partition], of: partition) }
         done = Cursor(done.offsets.filter { !partitions.contains($0.key) })
     }
 
-    /// Advances `done` past contiguous settled ranges, and caps the number of remaining ranges.
+    /// Advances `done` over the ranges in `settled` that follow it without a gap. Then limits the number of remaining
+    /// ranges.
     private mutating func absorbSettled() {
         for partition in settled.partitions {
             let floor = floor(of: partition)
@@ -141,7 +141,7 @@ package struct GroupRecord: Equatable {
         settled.keepLongest(Self.rangeLimit)
     }
 
-    /// Whether no message of the group has been acknowledged or abandoned yet.
+    /// Whether the group has yet to acknowledge or abandon its first message.
     var isUnused: Bool { settled.isEmpty && !done.offsets.contains { $0.value > start[$0.key] } }
 
     /// The last offset of a partition that the group can skip. Each message up to this offset was acknowledged, was
@@ -157,8 +157,9 @@ package struct GroupRecord: Equatable {
 /// A group's record, and when this node received it.
 struct KnownGroup {
     var record: GroupRecord
-    /// The local sequence number of the group's first record, and whether this node wrote that record.
+    /// The local sequence number of the group's first record.
     let sequence: UInt64
+    /// Whether this node wrote the first record.
     let isOwn: Bool
     /// The value of ``KnownGroups/recordCount`` when the group's newest record arrived.
     var mark: UInt64

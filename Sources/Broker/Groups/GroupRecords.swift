@@ -10,7 +10,8 @@ package struct GroupRecords {
     package enum Change {
         /// The record was ignored: it belongs to an older generation of the topic, or there are too many groups.
         case none
-        /// The existing group with this name has expired, and the group limit leaves no room for its replacement.
+        /// The record would replace an expired group with the same name, but the limit on groups leaves no room for a
+        /// new group.
         case expired
         /// There is a new group. It replaces an earlier group with the same name, if there was one.
         case created
@@ -59,7 +60,8 @@ package struct GroupRecords {
 
     // MARK: Merging
 
-    /// Counts a received record. Returns whether it is now time to check all records for renewal.
+    /// Counts a record that has arrived in `$groups`. Returns true if it is time to check which records must be written
+    /// again, before retention drops them.
     package mutating func countArrival() -> Bool {
         known.recordCount += 1
         guard known.recordCount % (settings.groupRefresh / 10) == 0 else { return false }
@@ -124,8 +126,8 @@ package struct GroupRecords {
         return time.milliseconds - group.lastRecordTime.milliseconds > lifetime(of: group.record, topics).milliseconds
     }
 
-    /// How long a group is kept if its record is not renewed. The lifetime is shorter for a group that has never
-    /// acknowledged or abandoned a message, unless the topic's owner created that group.
+    /// How long a group is kept if its record is not written again. A group that has never acknowledged or abandoned a
+    /// message has a shorter lifetime. Groups that the topic's owner created always have the full lifetime.
     private func lifetime(of record: GroupRecord, _ topics: Topics) -> Duration {
         let owner = topics[record.key.topic]?.definition.owner
         return record.isUnused && record.user != owner ? settings.unusedGroupMemory : settings.groupMemory
@@ -158,8 +160,8 @@ package struct GroupRecords {
         return true
     }
 
-    /// Returns the groups among `keys` whose records must be renewed now; empty if no check is due. A record is renewed
-    /// before retention drops it from `$groups`, and before its group expires.
+    /// Returns the groups among `keys` whose records must be renewed (written again) now; empty if no check is due.
+    /// Renewal keeps retention from dropping a record from `$groups`, and keeps the group from expiring.
     ///
     /// Groups that had no members for a long time are not renewed.
     package mutating func dueRenewals(

@@ -2,8 +2,9 @@ import Model
 
 /// Decides for which partitions this node dispatches messages to queue groups.
 ///
-/// A node always dispatches the partitions that it writes itself. When a node stops or restarts, it leaves its
-/// partitions behind. For groups with acknowledgements, one live node takes over each of those partitions.
+/// Each node writes to partitions of its own, and always dispatches their messages. When a node stops, its partitions
+/// have no dispatcher. The same is true after a restart, because the node then writes to new partitions. For groups
+/// with acknowledgements, one live node takes over each partition that was left behind.
 ///
 /// The nodes agree on who takes over only if they agree on which nodes are alive. So they wait until no node has
 /// started or stopped for ``ShardSettings/takeoverDelay``. If nodes keep starting and stopping, the wait ends after
@@ -15,13 +16,14 @@ package struct GroupShares {
     private let firstDelay: Duration
     /// The id and current epoch of each live peer.
     private var living: Set<Origin> = []
-    /// The origins that counted as alive when partitions were last assigned; nil before the first assignment.
+    /// The nodes (as id and epoch) that counted as alive when partitions were last assigned; nil before the first
+    /// assignment.
     package private(set) var assignedAmong: Set<Origin>?
-    /// For each origin in `settled` that is no longer alive, the time when it disappeared.
+    /// For each node in ``assignedAmong`` that is no longer alive, the time when it disappeared.
     private var wentAt: [Origin: MonotonicTime] = [:]
-    /// The origins that have appeared or reappeared since partitions were last assigned. While an origin is alive, this
-    /// node skips its messages. If this node later takes over the origin's partitions, it must read the skipped
-    /// messages again.
+    /// The nodes that have appeared or reappeared since partitions were last assigned. While such a node is alive, it
+    /// dispatches its own messages, and this node skips them. If this node later takes over those partitions, it must
+    /// read the skipped messages again.
     private var returned: Set<Origin> = []
     /// When ``reassign(at:)`` must be called.
     package private(set) var dueAt = MonotonicTime.distantFuture
@@ -60,16 +62,16 @@ package struct GroupShares {
         }
     }
 
-    /// Whether an origin counted as dead when partitions were last assigned, but has been seen alive since.
+    /// Whether a node counted as dead when partitions were last assigned, but has been seen alive since.
     package func hasReturned(_ run: Origin) -> Bool { returned.contains(run) }
 
-    /// Whether an origin is alive, or disappeared so recently that its partitions have not been reassigned yet.
+    /// Whether a node is alive, or disappeared so recently that its partitions have not been reassigned yet.
     package func hasSeenLately(_ run: Origin) -> Bool { living.contains(run) || wentAt[run] != nil }
 
-    /// Updates the set of live origins.
+    /// Updates the set of live peers. `runs` contains the id and current epoch of each.
     ///
-    /// - Parameter ignoringIfUnchanged: whether to schedule no assignment if `runs` has not changed. Pass true if
-    ///   the call was triggered by another change, such as reachability.
+    /// - Parameter ignoringIfUnchanged: if true, an assignment is scheduled only if the set has changed. Pass true if
+    ///   something else caused the call, such as a change in reachability.
     /// - Returns: when ``reassign(at:)`` is due; nil if nothing changed.
     package mutating func update(_ runs: Set<Origin>, ignoringIfUnchanged: Bool, at now: MonotonicTime)
         -> MonotonicTime?
@@ -89,7 +91,7 @@ package struct GroupShares {
 
     /// Recomputes which partitions this node dispatches.
     ///
-    /// - Returns: the origins that have reappeared since the last assignment; nil if nothing changed.
+    /// - Returns: the nodes that have reappeared since the last assignment; nil if nothing changed.
     package mutating func reassign(at now: MonotonicTime) -> Set<Origin>? {
         dueAt = .distantFuture
         let before = assignedAmong
@@ -98,8 +100,8 @@ package struct GroupShares {
         return before != assignedAmong || !returned.isEmpty ? returned : nil
     }
 
-    /// Returns the origins that disappeared less than `delay` ago. They still count as alive in this assignment of
-    /// partitions. Also schedules the next assignment for the time when the first of them has been gone for `delay`.
+    /// Returns the nodes that disappeared less than `delay` ago. For now, they still count as alive and keep their
+    /// partitions. Also schedules the next assignment for `delay` after the earliest disappearance.
     private mutating func recentlyDeparted(at now: MonotonicTime) -> [Origin] {
         wentAt = wentAt.filter { $0.value + delay > now }
         if let first = wentAt.values.min() {

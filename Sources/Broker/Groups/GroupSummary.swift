@@ -24,8 +24,8 @@ package struct GroupSummary: Sendable {
         }
     }
 
-    /// How many messages the group has neither acknowledged nor abandoned. The result is capped at the number of
-    /// messages in the topic. Returns nil for a group without acknowledgements.
+    /// The group's backlog: the number of messages that are not yet acknowledged or abandoned. The result is capped at
+    /// the number of messages in the topic. Returns nil for a group without acknowledgements.
     package func waiting(in statistics: TopicStatistics) -> UInt64? { unsettled.map { min($0, statistics.messages) } }
 }
 

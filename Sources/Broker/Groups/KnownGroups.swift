@@ -40,9 +40,8 @@ struct KnownGroups {
         keys(of: topic).count { groups[$0]?.record.user == user }
     }
 
-    /// Whether there is room for a group that another node has created. A higher limit applies here than to new groups.
-    /// During a network partition, each side creates groups on its own, so together they can exceed the configured
-    /// limit.
+    /// Whether there is room for a group that another node has created. Such groups may exceed the configured limit.
+    /// The reason is that during a network partition, each side can create groups up to that limit.
     func hasRoomForMerged(within settings: ShardSettings) -> Bool { count < Self.reserve * settings.groups }
 
     /// Why a user may not create another group in a topic; nil if the user may.
@@ -61,10 +60,12 @@ struct KnownGroups {
     }
 
     /// Whether a user can create another group. `all` is the number of existing groups, and `own` is how many of them
-    /// the user created.
+    /// the user created. For example, with a `limit` of 100:
     ///
-    /// An ordinary user can create at most half of the allowed groups, and so cannot exhaust the limit alone. Once the
-    /// limit is reached, a user can create more groups only if `manages` is true, or if the user has very few groups.
+    /// - An ordinary user can create up to 50 groups, while there are fewer than 100 in total.
+    /// - Every user can create 5 groups, even if other users have used up the limit.
+    /// - If `manages` is true, the user can create 100 groups, even if other users have used up the limit.
+    /// - Nobody can create a group once there are 400 in total.
     private static func hasRoom(_ limit: Int, all: Int, own: Int, _ manages: Bool) -> Bool {
         guard all < reserve * limit else { return false }
         if manages { return own < limit }

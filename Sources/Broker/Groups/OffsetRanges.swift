@@ -1,6 +1,7 @@
 import Model
 
-/// Ranges of offsets for each partition. Queue groups use them to track messages that were settled out of order.
+/// Ranges of offsets for each partition. Queue groups use them to track messages that were acknowledged or abandoned
+/// out of order.
 package struct OffsetRanges: Equatable {
     /// The offsets of each partition. A partition without offsets has no entry.
     private var sets: [Partition: RangeSet<UInt64>] = [:]

@@ -23,7 +23,7 @@ package struct QueueGroups {
     private var unreachable: Set<NodeID> = []
     /// The group of each in-flight message, keyed by delivery number.
     private var groupsOfDeliveries: [UInt64: GroupKey] = [:]
-    /// Groups that have messages to dispatch or to read in the next round.
+    /// Groups that have messages to dispatch, or to read from the log, the next time the scheduled work runs.
     private var groupsWithWork: Set<GroupKey> = []
     /// Groups with progress that is not written to `$groups` yet.
     private var changed: Set<GroupKey> = []
@@ -96,13 +96,13 @@ package struct QueueGroups {
         let member = GroupMember(address: announcement.address, ackTimeout: announcement.ackTimeout)
         members.insert(member, of: key, announcedAs: event.key)
         if dispatchers[key] == nil {
-            // A group with acknowledgements starts when its record arrives.
+            // A group with acknowledgements is not started here. It starts when its record arrives in `$groups`.
             guard !key.acknowledges else { return }
             startWithoutRecord(key, topics)
         } else {
             dispatchers[key]!.addMember(member)
         }
-        // The group has a member now, so its record may need a renewal.
+        // A group with members must not expire, so check soon whether its record must be written again.
         if key.acknowledges { wake(at: turn.now.monotonic + settings.groupRetry, &turn) }
         dispatch(key, &topics, &turn)
     }
@@ -230,7 +230,7 @@ package struct QueueGroups {
         guard dispatchers[key]?.read == id else { return }
         dispatchers[key]!.read = nil
         guard case .success(let page) = result else {
-            // The group reads again in the next round, after `groupRetry` at the latest.
+            // The group retries the read with the next scheduled work, after `groupRetry` at the latest.
             groupsWithWork.insert(key)
             return wake(at: turn.now.monotonic + settings.groupRetry, &turn)
         }
@@ -350,7 +350,7 @@ package struct QueueGroups {
     }
 
     /// Retries a message that its member did not acknowledge. After the last attempt the message becomes a dead letter.
-    /// In a group without acknowledgements, the message counts as delivered.
+    /// A group without acknowledgements never retries.
     private mutating func redeliver(
         _ work: GroupDispatcher.Work, of key: GroupKey, because trouble: String, _ turn: inout Turn
     ) {
@@ -364,7 +364,7 @@ package struct QueueGroups {
         if work.attempts < settings.groupAttempts {
             dispatchers[key]!.putBack(work)
         } else {
-            // The message stays outstanding until its dead letter is written.
+            // The message does not count as done until its dead letter is written.
             deadLetters.append((key, work))
             wake(at: turn.now.monotonic, &turn)
         }
@@ -395,7 +395,7 @@ package struct QueueGroups {
         wake(at: recordsAt, &turn)
     }
 
-    /// Whether a round is due.
+    /// Whether a round of scheduled work (takeovers, dead letters, progress records and retries) is due.
     ///
     /// The shard then calls ``recordsToWriteBeforeTakeover(at:)``, ``takeOver(_:_:)``, ``drainDeadLetters()``,
     /// ``recordsToWrite(_:_:)`` and ``endRound(_:_:)``, in this order, and writes what they return.
@@ -455,8 +455,8 @@ package struct QueueGroups {
 
     /// Updates the set of live peers. `runs` contains the id and current epoch of each.
     ///
-    /// - Parameter ignoringIfUnchanged: whether to schedule no assignment if `runs` has not changed. Pass true if
-    ///   the call was triggered by another change, such as reachability.
+    /// - Parameter ignoringIfUnchanged: if true, partitions are reassigned only if the set has changed. Pass true if
+    ///   something else caused the call, such as a change in reachability.
     package mutating func peersChanged(_ runs: Set<Origin>, ignoringIfUnchanged: Bool, _ turn: inout Turn) {
         if let time = shares.update(runs, ignoringIfUnchanged: ignoringIfUnchanged, at: turn.now.monotonic) {
             wake(at: time, &turn)
@@ -478,8 +478,8 @@ package struct QueueGroups {
     /// Reassigns partitions if an assignment is due. This node takes over partitions from nodes that have stopped or
     /// restarted, and releases partitions that now belong to another node. Also resends lost acknowledgements.
     ///
-    /// - Returns: the origins that count as alive; nil if nothing changed. Group members on this loop can still
-    ///   acknowledge the messages that these origins have dispatched.
+    /// - Returns: the id and epoch of each node that counts as alive; nil if nothing changed. Group members on this
+    ///   loop can still acknowledge the messages that these nodes have dispatched.
     package mutating func takeOver(_ topics: inout Topics, _ turn: inout Turn) -> Set<Origin>? {
         let living = shares.dueAt <= turn.now.monotonic ? rebalance(&topics, &turn) : nil
         for (id, session) in acknowledgementsToResend {
@@ -499,8 +499,8 @@ package struct QueueGroups {
         guard let returned else { return nil }
         for key in given.keys.sorted() {
             let own = Set(partitions(of: key, topics).filter { shares.includes($0, of: key) })
-            // If a node that counted as dead reappeared for a short time, its messages were skipped here during that
-            // time. Read its partitions again.
+            // A node that counted as dead may have reappeared for a short time. This node skipped that node's messages
+            // during that time, so read those partitions again.
             let stale = given[key]!.filter { returned.contains($0.origin) }
             dispatchers[key]!.handOver(given[key]!.subtracting(own).union(stale))
             rewind(key, own.subtracting(given[key]!.subtracting(stale)), &topics)
@@ -662,8 +662,8 @@ package struct QueueGroups {
 
     // MARK: Creating and forgetting groups
 
-    /// Returns the record to write before a member joins a group with acknowledgements. Returns nil if there is nothing
-    /// to write, because the group exists and its record is recent enough.
+    /// Returns the `$groups` record that must be written before a member can join a group with acknowledgements.
+    /// Returns nil if there is nothing to write, because the group exists and its record is recent enough.
     ///
     /// - Parameters:
     ///   - user: the user who creates the group, if it is new.
@@ -684,8 +684,8 @@ package struct QueueGroups {
     /// What is known about a group with acknowledgements.
     func group(_ key: GroupKey, generation: UInt32) -> KnownGroup? { records.group(key, generation: generation) }
 
-    /// Why a user may not create another group with acknowledgements on a topic; nil if the user may, or if the group
-    /// exists.
+    /// Why a user may not create this group (one with acknowledgements). Returns nil if creating it is allowed, or if
+    /// it already exists.
     package func refusal(of key: GroupKey, to user: String, isManager: Bool, isAdmin: Bool) -> Refusal? {
         records.refusal(of: key, to: user, isManager: isManager, isAdmin: isAdmin)
     }

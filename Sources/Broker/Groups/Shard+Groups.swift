@@ -139,8 +139,8 @@ extension Shard {
                 retention: Retention(messages: GroupRecord.retentionMessages), permission: .ownerOnly))
     }
 
-    /// Updates the group membership after a subscription has become live. A subscription without a group ends the
-    /// membership.
+    /// Updates a connection's group membership after its subscription has become active. If the new subscription names
+    /// no group, the connection leaves its previous group.
     func updateMembership(
         _ name: TopicName, _ options: Command.GroupOptions?, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {

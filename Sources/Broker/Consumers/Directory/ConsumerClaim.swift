@@ -2,11 +2,11 @@ import Model
 
 /// One attempt to collect a consumer's newest record from all reachable nodes.
 ///
-/// A node does this before it opens a consumer, and before it cleans up a consumer that a failed node has left behind.
-/// Every acknowledged write is stored on a majority of the nodes, and any two majorities overlap. So once a majority
-/// has answered, the answers include the last acknowledged write.
+/// A node makes a claim before it opens a consumer, and before it cleans up a consumer that a failed node has left
+/// behind. Every acknowledged write is stored on a majority of the nodes, and any two majorities overlap. So once a
+/// majority has answered, the answers include the last acknowledged write.
 struct ConsumerClaim {
-    /// How often a claim tries again to ask the nodes that it could not reach.
+    /// How often a claim retries the nodes that it could not reach.
     static let retry: Duration = .milliseconds(250)
     /// How long a claim waits for a node that appears reachable.
     private static let patience: Duration = .seconds(3)

@@ -11,11 +11,12 @@ struct ConsumerDirectory {
     static let loop = 0
     /// The minimum time for which the record of an ended consumer is kept.
     private static let endedGrace: Duration = .seconds(30)
-    /// Each record has a term, and the record with the highest term wins. Opening a consumer raises the term by at
-    /// least this step, while a cleanup raises it by only 1. So if one node opens a consumer while another cleans it
-    /// up, the node that opens it wins.
+    /// How much opening a consumer raises the *term* of its record, at least. The term is a version number: the record
+    /// with the highest term wins. A cleanup raises the term by only 1. So if one node opens a consumer while another
+    /// node cleans it up, the opening node wins.
     private static let termStep: UInt64 = 256
-    /// How many inquiries can wait for one consumer. Further inquiries get an answer with `isTaken` set.
+    /// How many inquiries from other nodes about one consumer can wait for an answer. Further inquiries are rejected:
+    /// their answer has `isTaken` set.
     private static let inquiryLimit = 64
 
     private let settings: ShardSettings
@@ -25,7 +26,8 @@ struct ConsumerDirectory {
     private var peers = Peers()
     private var holders: [ConsumerKey: Holder] = [:]
     private var claims: [ConsumerKey: ConsumerClaim] = [:]
-    /// Inquiries from other nodes that cannot be answered until a holder has closed or the table has loaded.
+    /// Inquiries from other nodes that must wait, either until a connection on this node has released the consumer, or
+    /// until `$consumers` has been loaded.
     private var inquiries: [ConsumerKey: [ConsumerMessage.Inquiry]] = [:]
     private var groupsWithMembers: Set<ConsumerKey> = []
     private var reviews = ReviewQueue()
@@ -46,7 +48,8 @@ struct ConsumerDirectory {
         loader = ConsumerTableLoader(settings: settings)
     }
 
-    /// Ends the handling of an input. Returns the writes that the shard must report when they are replicated.
+    /// Returns the directory's new writes. Call this after each input to the directory. When one of the writes is
+    /// replicated, the shard must notify the consumer at `holder`.
     mutating func drainWrites(_ turn: inout Turn) -> [(holder: ConsumerAddress, sequence: UInt64)] {
         reviewChanges(&turn)
         defer { writes = [] }
@@ -59,8 +62,8 @@ struct ConsumerDirectory {
                 reviews.append(key, &turn)
                 continue
             }
-            // This node's holder is out of date if another node opened or closed the consumer while the two nodes could
-            // not reach each other.
+            // During a network partition, another node may have opened or closed the consumer. The connection on this
+            // node must then give the consumer up.
             if isSuperseded(holder) { turn.send(.evicted(holder.address.id), to: holder.address) }
         }
     }
@@ -89,15 +92,15 @@ struct ConsumerDirectory {
         for key in table.keys { reviews.append(key, &turn) }
     }
 
-    /// Applies a message of `$consumers`.
+    /// Applies a row update from the table `$consumers`.
     mutating func merge(_ item: Sequenced, _ turn: inout Turn) {
         guard !item.isSilent, item.record.origin != ledger.origin, let message = item.record.message,
             let row = message.key, loader.isNewest(item.record, of: row)
         else { return }
         table.merge(row: row, value: message.payload)
         reviewChanges(&turn)
-        // Merging can cause this node to write a row. Schedule a round of reviews, because the shard delivers that row
-        // after the next round.
+        // Merging can make this node write a row. The shard delivers the directory's writes after it has run the
+        // reviews, so schedule a review.
         reviews.wakeSoon(&turn)
     }
 
@@ -162,7 +165,7 @@ struct ConsumerDirectory {
         if claims[key] != nil { turn.schedule(.directory(.claim(key)), at: turn.now.monotonic + ConsumerClaim.retry) }
     }
 
-    /// Handles the inquiry of another node.
+    /// Handles another node's request for the record of a consumer.
     mutating func inquired(_ key: ConsumerKey, _ inquiry: ConsumerMessage.Inquiry, _ turn: inout Turn) {
         // The other node may want to clean up a consumer that a live node still manages. This can happen if the other
         // node has just started and does not know all live nodes yet.
@@ -200,8 +203,8 @@ struct ConsumerDirectory {
         proceed(key, &turn)
     }
 
-    /// Answers the waiting inquiries about a consumer and completes this node's claim. This happens only when no
-    /// connection on this node holds the consumer any more.
+    /// Answers the other nodes that are waiting for a consumer's record, and completes this node's own attempt to open
+    /// or clean up the consumer. Does nothing while a connection on this node holds the consumer.
     private mutating func proceed(_ key: ConsumerKey, _ turn: inout Turn) {
         guard loader.isFinished, holders[key] == nil else { return }
         for inquiry in inquiries.removeValue(forKey: key) ?? [] { answer(inquiry, about: key, isTaken: false, &turn) }
@@ -237,7 +240,8 @@ struct ConsumerDirectory {
         if !request.resumes { previous?.expiry = .zero }
         if previous != nil { try applyDeadlines(to: &previous!, at: now) }
         if previous?.status == .ended { previous = nil }
-        // Base the term on the clock, so that it still increases after all records of this name have been cleared.
+        // Base the term (the record's version) on the clock. It then keeps increasing even if all earlier records of
+        // this consumer have been cleared.
         let term = max(UInt64(clamping: now.milliseconds) &* Self.termStep, (newest?.version.term ?? 0) + Self.termStep)
         var record = ConsumerRecord(
             key: key, account: request.account, version: .init(term: term, writer: ledger.origin),
@@ -283,7 +287,8 @@ struct ConsumerDirectory {
         reviews.append(group, &turn)
     }
 
-    /// Reviews some of the consumers that have changed or have reached a deadline.
+    /// Checks whether consumers need a cleanup. Each call takes a limited number of the consumers that have changed or
+    /// have reached a deadline.
     mutating func reviewsAreDue(_ turn: inout Turn) {
         for key in reviews.removeDue(&turn) where loader.isFinished && holders[key] == nil && claims[key] == nil {
             review(key, &turn)
@@ -320,7 +325,8 @@ struct ConsumerDirectory {
         groupsWithMembers.contains(group) || table.isReferenced(group)
     }
 
-    /// Applies the deadlines of a consumer that has no holder, and stores the result.
+    /// Handles the deadlines (will message and expiry) of a consumer that no connection holds, and stores the updated
+    /// record.
     private mutating func cleanUp(_ record: ConsumerRecord, _ turn: inout Turn) {
         var record = record
         if record.version.writer == ledger.origin {
@@ -337,8 +343,8 @@ struct ConsumerDirectory {
         }
     }
 
-    /// Releases a consumer, publishes its will message if the delay has passed, and ends the consumer if it has
-    /// expired.
+    /// Marks a consumer as having no connection. Publishes its will message if the will's delay has passed, and ends
+    /// the consumer if it has expired.
     private func applyDeadlines(to record: inout ConsumerRecord, at now: WallTime) throws(Refusal) {
         record.release(at: now)
         let absence = max(.zero, now - record.since)

@@ -20,8 +20,8 @@ package enum ConsumerKey: Hashable, Sendable {
 
 /// The stored form of a consumer. The record with the highest version is the current one.
 package struct ConsumerRecord: Sendable {
-    /// Orders the records of a consumer. The *term* is a number that increases with each new holder, so a late write by
-    /// an earlier holder has no effect.
+    /// Orders the records of a consumer. The *term* is a number that increases each time a connection opens the
+    /// consumer. So a late write on behalf of an earlier connection has no effect.
     struct Version: Comparable {
         var term: UInt64
         var writer: Origin
@@ -36,8 +36,8 @@ package struct ConsumerRecord: Sendable {
         /// A connection holds the consumer, on the node that wrote this record.
         case held
         case released
-        /// The consumer has expired or was discarded. The record is kept only so that older records do not take effect
-        /// again.
+        /// The consumer has expired or was discarded. The record is a tombstone: it keeps older records from taking
+        /// effect again.
         case ended
     }
 
@@ -45,7 +45,8 @@ package struct ConsumerRecord: Sendable {
     /// The consumer counts towards the limits of this user.
     let account: String
     var version: Version
-    /// The term in which the consumer was created.
+    /// Tells this consumer apart from earlier consumers with the same name. It is the `term` of the consumer's first
+    /// record.
     let generation: UInt64
     var status: Status
     /// When `status` last changed.
@@ -57,7 +58,7 @@ package struct ConsumerRecord: Sendable {
     /// The approximate size in bytes.
     var size: Int { snapshot.progress.count + (will?.draft.size ?? 0) }
 
-    /// Marks a held consumer as released.
+    /// Records that no connection holds the consumer any more.
     mutating func release(at time: WallTime) {
         if status == .held { (status, since) = (.released, time) }
     }
@@ -65,7 +66,7 @@ package struct ConsumerRecord: Sendable {
     mutating func end(at time: WallTime) { (status, since, will, snapshot) = (.ended, time, nil, ConsumerSnapshot()) }
 }
 
-/// The part of a record that the consumer's holder provides.
+/// The part of a consumer's record that comes from the open consumer, rather than from the directory.
 package struct ConsumerSnapshot: Sendable {
     /// The groups that the consumer has subscribed to. These groups keep their messages for as long as the consumer
     /// exists.
@@ -96,7 +97,8 @@ struct StoredWill: Sendable {
 extension ConsumerRecord {
     private static let formatVersion: UInt8 = 1
 
-    /// The value of the record's row. Nodes read only `record`. The other fields are for operators.
+    /// The JSON value that is stored in the table `$consumers`. Nodes read only its field `record`. The other fields
+    /// are for operators.
     var row: [UInt8] {
         var bytes = ByteWriter(reservingCapacity: size + 128)
         encode(into: &bytes)

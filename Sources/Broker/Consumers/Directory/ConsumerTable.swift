@@ -7,7 +7,7 @@ import Model
 /// cleared row is then reused for another consumer. This keeps the table from growing with every consumer name that was
 /// ever used.
 struct ConsumerTable {
-    /// Records up to this size are always accepted for an existing consumer, so that it can still make progress.
+    /// An existing consumer can always save a record up to this size in bytes, even if the storage limit is reached.
     private static let smallRecord = 4_096
     private static let creation = TopicCreation(
         name: .consumers, kind: .table, durability: .disk, owner: "$node", groups: [],
@@ -58,7 +58,8 @@ struct ConsumerTable {
         return changed
     }
 
-    /// Why there is no room for a record; nil if there is. A user who is not an admin gets half of each limit.
+    /// Why there is no room for a record; nil if there is room. A user who is not an admin may use at most half of the
+    /// cluster's limits (number of consumers, and bytes).
     func refusal(of record: ConsumerRecord, isAdmin: Bool) -> Refusal? {
         let before = self[record.key]
         let own = isAdmin ? Usage() : usageOfAccounts[record.account] ?? Usage()
@@ -122,8 +123,8 @@ struct ConsumerTable {
 
     /// Applies the newest version of a row. The version was written by another node, or by this node before a restart.
     mutating func merge(row: String, value: [UInt8]) {
-        // This node may have written a version of the row that reached a peer, but was lost here in a crash. If the
-        // peer sends that version back, it must not replace what this node has written since its restart.
+        // Before a crash, this node may have sent a version of the row to a peer without storing it on its own disk.
+        // The peer now sends that old version back. It must not replace what this node has written since the restart.
         if let own = keysOfRows[row].flatMap({ records[$0]?[row] }), own.version.writer == ledger.origin {
             _ = write(own, to: row)
         } else {

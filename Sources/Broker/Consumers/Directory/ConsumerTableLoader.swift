@@ -5,8 +5,8 @@ struct ConsumerTableLoader {
     private let settings: ShardSettings
     private var cursor = Cursor()
     private var after: UInt64 = 0
-    /// The rank of the newest version seen for each row. A page from the log can contain an older version than the live
-    /// stream has already delivered.
+    /// For each row, the rank (position in the version order) of the newest version seen so far. It is needed because a
+    /// page from the log can contain an older version than one that has already arrived live.
     private var ranks: [String: RowRank] = [:]
     private(set) var isFinished = false
 

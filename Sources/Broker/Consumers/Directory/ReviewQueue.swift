@@ -5,7 +5,8 @@ import Model
 struct ReviewQueue {
     private static let reviewsPerTurn = 128
     private static let pause: Duration = .milliseconds(5)
-    /// While this many claims are running, no cleanup for a stopped node starts. The cleanup is tried again after 1 s.
+    /// While this many ``ConsumerClaim``s are running, the directory does not start to clean up the consumers of a
+    /// stopped node. It tries again after 1 s.
     private static let claimLimit = 4_096
 
     private var due = ArrivalList<ConsumerKey>()

@@ -6,8 +6,8 @@ struct ConsumerGroups {
     private var groupsOfMembers: [String: ConsumerKey] = [:]
     /// The group of each member on this loop, and when it joined.
     private var announced: [PresenceKey: (group: ConsumerKey, since: WallTime)] = [:]
-    /// The members that have joined on this loop, but whose announcements this loop has not received back yet. They
-    /// already count towards the member limit.
+    /// The members that have just joined on this loop. They stay here until their announcements, which go to all loops,
+    /// have also arrived at this loop. They already count towards the member limit.
     private var joining: [ConsumerKey: AnnouncementCounts<PresenceKey>] = [:]
     private(set) var counts = AnnouncementCounts<PresenceKey>()
 
@@ -20,7 +20,7 @@ struct ConsumerGroups {
 
     func isAnnounced(_ key: PresenceKey) -> Bool { announced[key] != nil }
 
-    /// Whether a group accepts another member of this user.
+    /// Whether this user may add another member to a group.
     func hasRoom(in group: ConsumerKey, for user: String) -> Bool {
         let total = (groups[group]?.count ?? 0) + (joining[group]?.total ?? 0)
         let own = (groups[group]?.counts[user] ?? 0) + (joining[group]?[user] ?? 0)
@@ -127,8 +127,8 @@ struct ConsumerGroup {
         for member in members.values { turn.send(.admitted(member.address.id, group: key), to: member.address) }
     }
 
-    /// Forgets the dispatcher, and schedules a check. If this loop is then still responsible for the group, the check
-    /// opens the dispatcher again.
+    /// Forgets the dispatcher. After `delay`, this loop opens the dispatcher again if it is still responsible for the
+    /// group.
     mutating func dispatcherClosed(retryAfter delay: Duration, _ turn: inout Turn) {
         (dispatcher, isStarted) = (nil, false)
         for name in members.keys.sorted() { loads.edit(name) { $0.load = 0 } }

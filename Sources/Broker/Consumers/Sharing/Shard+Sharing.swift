@@ -22,7 +22,7 @@ extension Shard {
         return capacityRefusal(of: member)
     }
 
-    /// Why the group or this loop has no room for another member; nil if both have.
+    /// Why no member can be added, because either the group or this event loop is full; nil if both have room.
     private func capacityRefusal(of member: SharingMember) -> Refusal? {
         guard consumers.groups.hasRoom(in: member.group, for: member.principal.user) else {
             return .presenceLimit(ConsumerLimits.membersPerGroup)
@@ -31,7 +31,7 @@ extension Shard {
             ? nil : .presenceLimit(settings.presences)
     }
 
-    /// How many unacknowledged messages a consumer takes from one group.
+    /// The maximum number of unacknowledged messages that a consumer may have from one group.
     private func share(of consumer: Consumer) -> Int { min(consumer.window.size, settings.groupWindow) }
 
     private func member(_ id: ConsumerSubscription.ID, of consumer: Consumer) -> SharingMember? {
@@ -113,7 +113,8 @@ extension Shard {
         claim(dispatcher, for: oldest.principal, will: nil, &turn)
     }
 
-    /// Lets all dispatchers try again, after roles or the reachable nodes have changed.
+    /// Makes all group dispatchers retry their waiting messages. Call this when roles have changed, or when the set of
+    /// reachable nodes has changed.
     func wakeDispatchers(_ turn: inout Turn) {
         for dispatcher in consumers.dispatchers {
             dispatcher.reader.unparkAll()
@@ -169,7 +170,7 @@ extension Shard {
 }
 
 extension TopicState {
-    /// Whether a group can share the topic. Groups cannot share tables, or topics in which some messages are visible
-    /// only to certain readers.
+    /// Whether a consumer group can read this topic. Groups cannot read tables, or topics in which some messages are
+    /// visible only to certain readers.
     fileprivate var isShareable: Bool { definition.kind == .stream && !isRestricted }
 }

@@ -4,7 +4,7 @@ import Model
 struct SharingMember {
     let group: ConsumerKey
     let address: ConsumerAddress
-    /// The maximum number of unacknowledged messages from this group.
+    /// The maximum number of unacknowledged messages that the member may have from this group.
     let window: Int
     let ackTimeout: Duration
     /// The member's permissions. The dispatcher needs them because the filter can match topics that only some members
@@ -13,7 +13,7 @@ struct SharingMember {
     /// When the member joined. The presence entry carries this time.
     var since = WallTime(milliseconds: 0)
 
-    /// The state of the member's presence entry.
+    /// The member, encoded as the state of its presence entry.
     var encoded: [UInt8] {
         var writer = ByteWriter()
         writer.consumerKey(group)
