@@ -14,7 +14,7 @@ package struct NodeCensus: Sendable {
     package var users: Int { knownUsers.users(of: origin.node, upTo: 0).count }
 }
 
-/// One part of an event loop's answer to a census.
+/// One part of an event loop's answer to a census, which counts the cluster's clients and subscribers.
 package struct CensusReport: Sendable {
     let id: RequestID
     let users: UserList
@@ -101,7 +101,7 @@ struct Censuses {
         if pending[number]?.unanswered.isEmpty == true { reply(to: number, &sessions, &turn) }
     }
 
-    /// Replies with the nodes that have answered completely.
+    /// Sends the result of a census. It includes only the nodes whose event loops have all answered.
     mutating func reply(to number: UInt64, _ sessions: inout Sessions, _ turn: inout Turn) {
         turn.cancel(.census(number))
         guard let census = pending.removeValue(forKey: number), sessions.index(of: census.connection) != nil else {

@@ -31,7 +31,7 @@ struct KnownUsers {
     }
 
     private var lists: [Loop: UserList] = [:]
-    /// The version of this loop's user list that was last sent to each origin.
+    /// For each peer, the version of this loop's user list that was last sent to it.
     private var sent: [Origin: UInt64] = [:]
 
     mutating func note(_ list: UserList) {
@@ -42,8 +42,8 @@ struct KnownUsers {
         lists[loop] = list
     }
 
-    /// Returns the origins that have not been sent this version of the loop's user list, sorted. Also records that they
-    /// now have this version.
+    /// Returns the peers among `runs` that still need this version of the loop's user list, sorted. Also marks them as
+    /// up to date, so the caller must send them the list.
     mutating func markUpToDate(_ runs: Set<Origin>, version: UInt64) -> [Origin] {
         let outdated = runs.filter { sent[$0] != version }.sorted { $0.node < $1.node }
         if sent.count > runs.count { sent = sent.filter { runs.contains($0.key) } }

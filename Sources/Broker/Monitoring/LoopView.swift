@@ -1,11 +1,12 @@
 import Model
 
-/// A read-only view of an event loop's parts. It explains to operators why a client does or does not get a message.
+/// A read-only view of an event loop's state. It explains to operators why a client does or does not get a message.
 ///
 /// To limit the cost, it checks only a few subscribers of a topic and counts the rest. A user's sessions are looked up
 /// by name, so they are found even among thousands of subscribers.
 ///
-/// Do not keep a view. It shares the storage of the parts, so a part that changes while the view exists is copied.
+/// Do not store a view. It shares copy-on-write storage with the loop's state, so changing that state while the view
+/// exists would copy it.
 struct LoopView {
     /// How many subscribers of a message are reported individually.
     static let subscriberLimit = 20
@@ -175,7 +176,7 @@ struct LoopView {
         return visibility(of: item, &selected, sessionIndex, feed)
     }
 
-    /// Whether a client is shown a message that reaches its session, and if not, why.
+    /// Whether a session's client gets a message or the message is withheld from it, and why.
     func visibility(
         of item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ feed: TopicFeed
     ) -> (TraceEvent.Outcome, String) {
@@ -222,8 +223,8 @@ extension ShardLocation {
         return event
     }
 
-    /// Describes a session for operators. An additional session (a branch) is shown with the connection of its main
-    /// session.
+    /// Describes a session for operators. If a connection has additional sessions (branches), they are shown with the
+    /// connection of its main session.
     func client(_ session: Session) -> TraceEvent.Client {
         let location = TraceEvent.Client.Location(
             loop: loop, connection: session.root ?? session.connection, dialect: session.dialect)

@@ -20,14 +20,14 @@ package struct Monitoring {
     /// Whether any trace needs events from this loop.
     var isTracing: Bool { !watches.isEmpty }
 
-    /// Ends the streams of a closing connection, and the checks of whether it is reading.
+    /// Stops sending metrics and traces to a closing connection. Also stops checking whether its client is reading.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         figures.remove(connection)
         traces.closed(connection, &turn)
         watches.closed(connection, &turn)
     }
 
-    /// Ends the streams of a session if it has lost the permission to monitor.
+    /// Stops sending metrics and traces to a session if it has lost the permission to monitor.
     package mutating func checkAccess(of session: Session, _ access: AccessPolicy, _ turn: inout Turn) {
         let connection = session.connection
         guard figures.contains(connection) || !traces.isEmpty,
@@ -74,7 +74,8 @@ package struct Monitoring {
         censuses.collect(report, &sessions, &turn)
     }
 
-    /// Replies to a census without the nodes that have not answered in time.
+    /// Sends the result of a census (a count of the cluster's clients) after its timeout. Nodes that have not answered
+    /// are left out.
     mutating func censusIsDue(_ number: UInt64, _ sessions: inout Sessions, _ turn: inout Turn) {
         censuses.reply(to: number, &sessions, &turn)
     }

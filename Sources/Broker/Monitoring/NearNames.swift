@@ -1,9 +1,11 @@
 import Model
 
 extension TopicFilter {
-    /// Whether the user probably meant this filter to match the topic. An exact filter qualifies if it looks like a
-    /// misspelling of the name. A wildcard filter qualifies if it matches the name only up to the first wildcard, such
-    /// as `a/+` for `a/b/c`.
+    /// Whether this filter looks like a failed attempt to match the topic `name`.
+    ///
+    /// - A filter without wildcards qualifies if it looks like a misspelling of the name.
+    /// - A wildcard filter qualifies if it does not match the name, although the levels before its first wildcard do.
+    ///   An example is `a/+` for `a/b/c`.
     func isNear(_ name: TopicName) -> Bool {
         guard exact == nil else { return TopicName.areNear(text, name.text) }
         return !matches(name) && (literalParent.map { name.text.hasPrefix($0.text + "/") } ?? false)

@@ -30,7 +30,7 @@ struct ReceiptChecks {
         let trace: TraceID
         var event: TraceEvent
         let startTime: MonotonicTime
-        /// Whether this check must finish before the trace is reported as ready.
+        /// Whether the trace must wait for this check before it sends its `ready` event.
         var isAwaited = false
         /// Whether the client has already been reported as not reading.
         var wasReportedLate = false
@@ -40,7 +40,7 @@ struct ReceiptChecks {
         var checks: [Check] = []
         /// The outstanding ping, and how many of the checks it covers.
         var ping: (number: UInt64, count: Int)?
-        /// When the connection's output must be measured.
+        /// When to measure how much output is queued for the client, if it has not answered by then.
         var due: MonotonicTime
     }
 
@@ -63,7 +63,7 @@ struct ReceiptChecks {
         clients[connection]?.ping = (number, count)
     }
 
-    /// When the output of a connection must be measured next.
+    /// The earliest time at which the queued output of any connection must be measured.
     var nextDue: MonotonicTime { clients.values.map(\.due).min() ?? .distantFuture }
 
     /// Returns the connections whose clients have not answered in time.

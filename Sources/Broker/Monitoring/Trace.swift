@@ -24,7 +24,7 @@ struct Trace {
     var members: [NodeID: (name: String, trouble: String?, lag: UInt64)] = [:]
     /// Whether all nodes have answered, or the timeout has expired.
     var isReady = false
-    /// Whether the user is connected to any node.
+    /// Whether the traced user is connected to any node.
     var hasFoundUser = false
     /// For each unreachable node, whether the traced user was connected to it. There is no entry if this is unknown.
     var formerNodes: [NodeID: Bool] = [:]
@@ -69,7 +69,7 @@ struct Trace {
         return true
     }
 
-    /// Prevents the message from being reported as missing at this node later.
+    /// Makes sure that the trace does not later report the message as missing on `node`.
     mutating func excuse(_ node: NodeID, from message: Stamp) {
         guard let index = messages.lastIndex(where: { $0.message == message }) else { return }
         messages[index].reached.insert(node)
@@ -119,10 +119,10 @@ struct Trace {
     /// Records that the client has processed the last events and can receive more.
     mutating func resume() { isClientReady = true }
 
-    /// The next events for the client; nil if the client is not ready or there are no events.
+    /// Returns the next events for the operator's client; nil if the client is not ready or there are no events.
     ///
-    /// - Parameter isDue: whether this is the periodic call. If it is, and nothing was sent since the previous periodic
-    ///   call, the method returns an empty reply as a keepalive.
+    /// - Parameter isDue: true if the periodic timer makes this call. If nothing was sent since the timer last fired,
+    ///   the method then returns an empty reply as a keepalive.
     mutating func next(isDue: Bool = false, at time: WallTime, node: String) -> Reply? {
         defer { if isDue { isSilent = true } }
         guard isClientReady, !waiting.isEmpty || leftOut > 0 || isOver || isDue && isSilent else { return nil }

@@ -48,7 +48,7 @@ package struct TraceEvent: Equatable, Sendable {
         case filtered
         /// The subscriber may not read the topic or the row.
         case forbidden
-        /// The message goes to one member of the subscriber's queue group.
+        /// The subscriber is in a queue group, and the message goes to only one member of that group.
         case group
         /// The client has not subscribed to the topic.
         case unsubscribed
@@ -67,7 +67,7 @@ package struct TraceEvent: Equatable, Sendable {
         package var user: String
         /// The session's id. It is the `source` of the messages that the session publishes.
         package var session: String
-        /// The client's connection; nil if only the publisher's name is known from the message.
+        /// The client's connection. It is nil for a publisher that is known only by the name in its message.
         package var location: Location?
 
         /// The connection on its node, and the protocol that it uses.
@@ -105,8 +105,8 @@ package struct TraceEvent: Equatable, Sendable {
     package var since: WallTime?
     /// For a client that is not reading, the number of bytes queued for it.
     package var waitingBytes: UInt64 = 0
-    /// The message as one JSON value. Empty if the message is too long, is a table row, or may not be read by the
-    /// operator.
+    /// The message as one JSON value. Empty if the message is too long or is a table row, or if the operator may not
+    /// read it.
     package var data: [UInt8] = []
 
     package init(_ kind: Kind, at time: WallTime, node: String, topic: TopicName? = nil, message: Stamp? = nil) {
@@ -156,16 +156,16 @@ package struct TraceID: Hashable, Sendable {
     }
 }
 
-/// Asks an event loop to report events for a trace. The order is renewed periodically. A loop stops reporting when the
-/// renewals stop.
+/// A request to an event loop to report events for a trace. The operator's event loop repeats the request periodically.
+/// When the requests stop, the receiving loop stops reporting.
 package struct TraceOrder: Equatable, Sendable {
     package let id: TraceID
     package let subject: TraceSubject
-    /// Whether to report the current state of the subscribers.
+    /// Whether the loop must report the current state of the subscribers.
     package var explains: Bool
-    /// Whether to report messages from now on. An order with neither `explains` nor `follows` ends the trace.
+    /// Whether the loop must report messages from now on. If both `explains` and `follows` are false, the trace ends.
     package var follows: Bool
-    /// Whether the loop must forward the order to the other loops of its node.
+    /// Whether the receiving loop must forward this request to the other loops of its node.
     package var isForNode: Bool
 
     package init(id: TraceID, subject: TraceSubject, explains: Bool, follows: Bool, isForNode: Bool) {
@@ -181,12 +181,13 @@ package struct TraceOrder: Equatable, Sendable {
 package struct TraceReport: Equatable, Sendable {
     package let id: TraceID
     package var events: [TraceEvent]
-    /// The number of messages that were not reported.
+    /// The number of messages that were left out because of the trace's rate limit.
     package var leftOut: UInt64 = 0
     package let node: NodeID
     package let loop: Int
-    /// The number of event loops on the node. A loop sets it only in its last report for an order with `explains`. In
-    /// all other reports it is 0.
+    /// Usually 0. When a loop has finished reporting the current state of the subscribers (see
+    /// ``TraceOrder/explains``), it sets this to the number of event loops on its node. The receiver then knows that
+    /// this loop is done, and how many loops it must wait for.
     package var loops = 0
 
     package init(id: TraceID, events: [TraceEvent], leftOut: UInt64 = 0, node: NodeID, loop: Int, loops: Int = 0) {

@@ -5,9 +5,10 @@ import Model
 ///
 /// With no active trace, each message costs one check of an empty list.
 struct TraceWatches {
-    /// The maximum number of traces for which a loop reports events. Further orders are ignored.
+    /// The maximum number of traces for which a loop reports events. Requests for further traces are ignored.
     private static let watchLimit = 64
-    /// How long a trace order stays valid without renewal. After that, the operator is assumed to be gone.
+    /// How long a loop keeps reporting for a trace after the last ``TraceOrder``. If no new one arrives in this time,
+    /// the operator is assumed to be gone.
     private static let orderLimit: Duration = .seconds(10)
 
     private let location: ShardLocation
@@ -16,8 +17,8 @@ struct TraceWatches {
     private(set) var refusals = RefusedSubscriptions()
     /// Who is connected to the other nodes.
     private var users = KnownUsers()
-    /// For each trace that has asked for the state of subscribers: how many clients must still be checked to see
-    /// whether they are reading.
+    /// For each trace that has asked for the state of the subscribers: how many clients have yet to be confirmed as
+    /// reading or not reading.
     private var unexplained: [TraceID: Int] = [:]
 
     /// One trace for which this loop reports events.
@@ -49,12 +50,12 @@ struct TraceWatches {
     /// Whether any trace covers the messages of a topic.
     func includes(_ topic: TopicName) -> Bool { watches.contains { $0.subject.includes(topic) } }
 
-    /// When the next trace order expires unless it is renewed.
+    /// When the next trace expires, unless a new ``TraceOrder`` renews it.
     private var nextEnd: MonotonicTime { watches.map(\.end).min() ?? .distantFuture }
 
     // MARK: Orders
 
-    /// Applies a trace order. It replaces earlier orders for the same trace.
+    /// Starts, renews or ends this loop's reporting for a trace, as `order` requests.
     private mutating func apply(_ order: TraceOrder, at now: Now) {
         let index = watches.firstIndex { $0.id == order.id }
         if let index, order.follows {
@@ -73,7 +74,8 @@ struct TraceWatches {
         return false
     }
 
-    /// Handles a trace order. If the order asks for it, reports whether the topic's subscribers receive its messages.
+    /// Handles a request to report events for a trace. If `order.explains` is true, also reports whether the topic's
+    /// subscribers currently receive its messages.
     mutating func watch(_ order: TraceOrder, _ loop: LoopView, _ turn: inout Turn) {
         if order.isForNode {
             var own = order
@@ -90,7 +92,7 @@ struct TraceWatches {
         if order.explains { explain(order, loop, &turn) }
     }
 
-    /// Ends the orders that were not renewed.
+    /// Stops reporting for the traces that were not renewed in time.
     mutating func endExpiredOrders(_ turn: inout Turn) {
         let now = turn.now.monotonic
         watches.removeAll { $0.end <= now }
@@ -99,8 +101,8 @@ struct TraceWatches {
 
     // MARK: Current state
 
-    /// Reports the current state of the subscribers, or of a user. A client is reported as receiving only after it has
-    /// proved that it is reading.
+    /// Reports the current state of the subscribers, or of a user. The report says that a client receives messages only
+    /// after the client has answered a ping.
     private mutating func explain(_ order: TraceOrder, _ loop: LoopView, _ turn: inout Turn) {
         let (subject, now) = (order.subject, turn.now)
         var events: [TraceEvent] = []
@@ -272,8 +274,8 @@ struct TraceWatches {
         reportChecks(receipts.remove(connection), &turn) { _ in nil }
     }
 
-    /// Reports the results of receipt checks, which test whether clients are reading. A trace becomes ready when its
-    /// last awaited check has completed.
+    /// Reports the results of receipt checks, which test whether clients are reading. When a trace is waiting for no
+    /// further checks, the report also says that this loop has answered completely.
     private mutating func reportChecks(
         _ checks: [ReceiptChecks.Check], _ turn: inout Turn, event: (ReceiptChecks.Check) -> TraceEvent?
     ) {
@@ -362,7 +364,7 @@ struct TraceWatches {
             var selected = SelectedMessage(message)
             var events: [TraceEvent] = []
             for sessionIndex in storage.prefix(LoopView.subscriberLimit) {
-                // If a user is traced in all topics, only topics that the user has subscribed to are reported.
+                // If the trace names a user but no topic, report only the topics that the user has subscribed to.
                 let isWanted = loop.isSubscribed(sessionIndex, to: topic, named: message.topic)
                 guard subject.topic != nil || isWanted else { continue }
                 let (outcome, reason) = loop.outcome(of: item, &selected, sessionIndex, topic)

@@ -2,12 +2,12 @@ import Model
 
 /// The traces that operators have started on this event loop's connections.
 ///
-/// For each trace, the loop sends a ``TraceOrder`` to the loops of every node, renews it every two seconds, and
-/// forwards their reports to the operator. ``TraceWatches`` is the other side.
+/// For each trace, the loop sends a ``TraceOrder`` to the loops of every node, and repeats it every two seconds. Those
+/// loops produce reports (see ``TraceWatches``), which this loop forwards to the operator.
 package struct Traces {
     /// The maximum number of traces that a loop collects.
     private static let limit = 10
-    /// How often trace orders are renewed and missing messages are reported to the operator.
+    /// How often a trace repeats its ``TraceOrder`` to the other loops, and reports missing messages to the operator.
     private static let interval: Duration = .seconds(2)
 
     private let location: ShardLocation
@@ -78,8 +78,8 @@ package struct Traces {
         turn.emit(.report(id))
     }
 
-    /// Renews the trace orders and reports missing messages. If there was nothing to report, sends an empty reply, so
-    /// that the client knows that the trace is still active.
+    /// Asks the other loops to keep reporting for each trace, and reports missing messages to the operator. If there
+    /// was nothing to report, sends an empty reply, so that the client knows that the trace is still active.
     package mutating func renew(_ turn: inout Turn) {
         for number in traces.keys.sorted() {
             askForMembers(number, &turn)
@@ -88,7 +88,7 @@ package struct Traces {
         if !traces.isEmpty { turn.schedule(.traces, at: turn.now.monotonic + Self.interval) }
     }
 
-    /// Handles the cluster status that a trace requested. Sends the trace order to all reachable nodes.
+    /// Handles the cluster status that a trace requested. Asks all reachable nodes to report events for the trace.
     mutating func membersReported(
         _ number: UInt64, _ result: Result<StatusReport, Refusal>, _ loop: LoopView, _ turn: inout Turn
     ) {

@@ -1,8 +1,9 @@
 import DequeModule
 import Model
 
-/// The order in which a topic's latest messages reached one node. If that node fails, other nodes use this order to
-/// convert its bookmarks to cursors.
+/// The order in which a topic's latest messages reached one node. Each node numbers the messages in this order, and a
+/// ``Bookmark`` holds such a number. If the node fails, other nodes use the order to convert its bookmarks to cursors,
+/// which are valid on every node.
 ///
 /// The order is a list of *steps*. Each step covers consecutive messages of one partition. So a topic with one
 /// publishing node needs only one step.
@@ -20,9 +21,9 @@ package struct ArrivalOrder: Equatable, Sendable {
     private struct Step: Equatable {
         let partition: Partition
         var last: UInt64
-        /// Whether the position of this step in the order is uncertain. This happens if a report was lost, and several
-        /// partitions received messages in the time that the report covered. It is then known which messages arrived,
-        /// but not in which order.
+        /// Whether the position of this step in the order is uncertain. This happens if one of the node's reports was
+        /// lost. The next report shows which messages arrived in the meantime. But if they belong to several
+        /// partitions, it does not show in which order they arrived.
         let isUnordered: Bool
     }
 
@@ -36,7 +37,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         append(Step(partition: partition, last: offset, isUnordered: false))
     }
 
-    /// Appends a later report from the same node. Reports between the two may be missing.
+    /// Appends the order from a later report of the same node. Earlier reports may have been lost, so there can be a
+    /// gap before `later`.
     package mutating func append(_ later: ArrivalOrder) {
         let skipped = later.start.sorted.filter { $0.offset > end[$0.partition] }
         for (partition, offset) in skipped {
@@ -62,10 +64,10 @@ package struct ArrivalOrder: Equatable, Sendable {
         }
     }
 
-    /// Converts a message number to a cursor; nil if the number is older than all steps. The cursor covers only
-    /// messages that are known to have this number or a lower one.
+    /// Converts a message number to the cursor just after that message; nil if the number is too old.
     ///
-    /// The result is exact if its ``Cursor/messageCount`` equals the number.
+    /// If the arrival order is not fully known, the result can be an earlier cursor, but never a later one. The result
+    /// is exact if its ``Cursor/messageCount`` equals the number.
     package func cursor(through number: UInt64) -> Cursor? {
         guard number >= start.messageCount else { return nil }
         guard number < end.messageCount else { return end }

@@ -3,8 +3,8 @@ import Model
 /// The reads that are waiting for a bookmark to be converted to a cursor. The bookmark was issued by another node, or
 /// by this node before a restart.
 ///
-/// A lookup first asks this node. If this node has no exact answer, the lookup asks all other nodes. From their
-/// answers, it takes the cursor that covers the most messages.
+/// This node first tries to convert the bookmark itself. If it has no exact result, it asks all other nodes, and takes
+/// the most advanced cursor among their answers.
 struct BookmarkLookups {
     private var lookups: [UInt64: Lookup] = [:]
 

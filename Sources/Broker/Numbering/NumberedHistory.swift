@@ -1,6 +1,7 @@
 import Model
 
-/// A request for messages with their numbers. See ``Bookmark``.
+/// A request for a topic's stored messages, each with its number. A node numbers the messages in the order in which
+/// they reach it (see ``Bookmark``).
 ///
 /// After this request, the event loop also numbers the messages that it delivers to the topic's subscribers. Only
 /// streams on disk are numbered.
@@ -10,7 +11,8 @@ package struct NumberedHistory: Sendable {
     /// The maximum number of messages to return, capped at ``ShardSettings/historyMessages``. If it is 0, the reply
     /// describes the start position and contains no messages.
     package var limit: Int
-    /// Whether to return the messages just before the start. They are still in ascending order.
+    /// Whether to return the messages before the start position, rather than those after it. They are still in
+    /// ascending order.
     package var isBackward: Bool
 
     package enum Start: Sendable {

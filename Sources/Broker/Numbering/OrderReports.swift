@@ -1,21 +1,22 @@
 import Model
 
-/// Tells the other nodes in which order this loop receives the messages of its numbered topics.
+/// Tells the other nodes in which order this loop receives a topic's messages. It does so only for topics whose
+/// messages are numbered for ``Bookmark``s.
 struct OrderReports {
     private var unsent: [TopicName: (generation: UInt32, order: ArrivalOrder)] = [:]
-    /// The topics that were reported since the last renewal.
+    /// The topics that were reported since ``renew(_:)`` last ran.
     private var reported: Set<TopicName> = []
     /// The topics whose reports must be repeated.
     private var renewals: Set<TopicName> = []
     private var lastSent = MonotonicTime.zero
 
-    /// The minimum time between reports. If the node fails, its clients may receive duplicates of the messages that
-    /// arrived since the last report.
+    /// The minimum time between two reports. If this node fails, its clients resume on other nodes. There, they may
+    /// again receive the messages that arrived after the last report.
     private static let pause = Duration.milliseconds(5)
     /// How often a topic with subscribers is reported even without new messages, so that peers do not forget it.
     static let renewalInterval = Duration.seconds(300)
 
-    /// Starts a report with the topic's current offsets, unless one is waiting to be sent.
+    /// Starts a report with the topic's current offsets, unless a report for the topic is already waiting to be sent.
     mutating func startReport(_ topic: TopicState, _ turn: inout Turn) {
         guard unsent[topic.name]?.generation != topic.definition.generation else { return }
         if unsent.isEmpty { turn.schedule(.orderReports, at: lastSent + Self.pause) }
@@ -38,7 +39,7 @@ struct OrderReports {
         turn.schedule(.orderReports, at: lastSent + Self.pause)
     }
 
-    /// Sends the waiting reports, and at most `limit` renewals.
+    /// Sends the waiting reports. Also repeats the reports of at most `limit` topics, so that peers do not forget them.
     mutating func send(
         to nodes: [NodeID], from location: ShardLocation, _ topics: Topics, renewing limit: Int, _ turn: inout Turn
     ) {
@@ -56,7 +57,8 @@ struct OrderReports {
     }
 }
 
-/// The arrival orders that other nodes have reported. The first event loop of each node keeps them.
+/// The ``ArrivalOrder``s that other nodes have reported: the order in which each node received a topic's messages. The
+/// first event loop of each node keeps them.
 ///
 /// The orders are kept in two tables, `newer` and `older`. New reports go into `newer`. When `newer` is full or too
 /// old, `older` is discarded and `newer` takes its place. In this way, an order that is no longer reported is

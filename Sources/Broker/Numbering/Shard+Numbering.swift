@@ -1,6 +1,6 @@
 import Model
 
-/// The parts of a shard that serve ``Bookmark``s.
+/// The state that a shard needs to number messages and to convert ``Bookmark``s to cursors.
 struct Numbering {
     var reports = OrderReports()
     var peerOrders = PeerOrders()
@@ -91,8 +91,8 @@ extension Shard {
         }
     }
 
-    /// Converts a bookmark to a cursor. If this node issued the bookmark, it asks its log. Otherwise it uses the
-    /// arrival orders that its peers have reported.
+    /// Converts a bookmark to a cursor. If this node issued the bookmark, the cursor comes from its own log. Otherwise,
+    /// it comes from the ``ArrivalOrder`` that the issuing node has reported.
     private func locate(_ bookmark: Bookmark, in name: TopicName, for id: RequestID, _ turn: inout Turn) {
         let issuer = bookmark.issuer.origin
         guard issuer.node == location.origin.node else {

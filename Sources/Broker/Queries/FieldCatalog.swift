@@ -12,8 +12,8 @@ package struct FieldCatalog: Sendable {
     /// The maximum total size of the keys in one path, in bytes. The limit bounds memory use, because each field name
     /// repeats the keys of its parents.
     ///
-    /// It also ensures that the stored keys equal the keys in the messages, because `streamSafe` changes only longer
-    /// texts.
+    /// The limit also keeps the stored keys identical to the keys in the messages: `streamSafe` does not change texts
+    /// of this length.
     private static let pathLimit = 256
 
     /// What was found at one path.
@@ -28,7 +28,7 @@ package struct FieldCatalog: Sendable {
         /// How many dot-separated parts the object's keys have. For example, the keys `a` and `b.c` give the set {1,
         /// 2}.
         var levelCounts: Set<Int> = []
-        /// The node shared by all elements, if the value was an array.
+        /// If the value was an array: the index of the one `Node` that describes all of its elements.
         var elements: Int?
         var isField = false
         /// The type of the values, ignoring nulls.
@@ -190,8 +190,8 @@ package struct FieldCatalog: Sendable {
             if let elements = node.elements, let number = Int(key), number >= 0 {
                 match(rest.dropFirst(), at: elements, steps + [.element(number)], fit, into: &candidates)
             }
-            // A key can contain dots, so several steps may form one key. Try only the lengths in `levelCounts`, so that
-            // long names cost no extra work.
+            // A key can contain dots, so several steps of the path may form one key. Try only the numbers of steps that
+            // occur in this object's keys (`levelCounts`), so that long names cost no extra work.
             var key = key
             var end = rest.startIndex + 1
             for count in node.levelCounts.sorted() {

@@ -5,9 +5,8 @@ package struct FieldPath: Hashable, Sendable {
     package enum Step: Hashable, Sendable {
         /// The member with exactly this key.
         case member(String)
-        /// A step that matches loosely. It is used for names that have not appeared in any message yet. In an object,
-        /// the step selects this key, or else a key that differs only in case. In an array, the text is read as an
-        /// index.
+        /// A step for a name that has not appeared in any message yet. In an object, it selects the member with this
+        /// key, or else a member whose key differs only in case. In an array, the text is used as an index.
         case likeMember(String)
         /// An element, counted from 0.
         case element(Int)

@@ -19,8 +19,8 @@ package struct Query: Sendable {
     /// Whether the query continues as new messages arrive. New rows are sent when they appear. Aggregates are sent
     /// again when they change. The query ends when it is cancelled or reaches one of its own limits.
     package var isLive: Bool
-    /// Whether a live query with grouping, sorting or a limit is repeated as new messages arrive. If not, it ends after
-    /// its first result.
+    /// Applies to a live query with grouping, sorting or a limit. If true, the query runs again as new messages arrive.
+    /// If false, it ends after its first result.
     package var repeatsAggregates = true
     /// The interval at which a chunk is sent to report progress, even if there are no new rows. The default is nil,
     /// which sends no such chunks.

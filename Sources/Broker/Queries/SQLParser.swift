@@ -35,7 +35,7 @@ struct SQLParser {
         let clause: Clause
         /// Whether the name must be quoted for SQLite, because it contains dots or indexes.
         let needsQuotes: Bool
-        /// Whether the name alone is a column of the result.
+        /// Whether the name is a whole result column, as in `SELECT a`, and not part of one, as in `SELECT a + 1`.
         var isColumn = false
         /// Whether a comma must precede the name. This is true for every name in the expansion of `_meta.*` except the
         /// first.

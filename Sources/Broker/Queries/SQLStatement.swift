@@ -16,8 +16,9 @@ package struct SQLStatement: Sendable {
 
     /// A field in an expression.
     package struct Reference: Sendable, Hashable {
-        /// The tables that the field can belong to, as indexes in ``tables``. For a qualified field, this is the named
-        /// table. Otherwise, it is all tables of this `SELECT` and the enclosing ones.
+        /// The tables that the field can belong to, as indexes in ``tables``. If the field is written with a table name
+        /// (`t.a`), this is only that table. Otherwise, it is all tables of this `SELECT` and of the enclosing
+        /// `SELECT`s.
         package let tables: [Int]
         /// The path of the field. Its levels are separated by dots.
         package let path: String

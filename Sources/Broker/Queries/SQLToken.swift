@@ -18,7 +18,7 @@ struct SQLToken {
     /// The name of an identifier without its quotes, or a word as written; empty for other tokens.
     let name: String
 
-    /// Whether the identifier is in `[…]`. After a field, this is an index.
+    /// Whether the identifier is in `[…]`. Directly after a field, as in `tags[1]`, the brackets hold an array index.
     let isInBrackets: Bool
 
     func isSign(_ sign: Unicode.Scalar) -> Bool { kind == .sign(UInt8(ascii: sign)) }

@@ -114,7 +114,7 @@ private struct Ranks {
     private static let candidates = 100
 
     private var levels: [ArrivalList<String>] = []
-    /// All levels below this one are empty.
+    /// No session has a load below this value.
     private var lowest = 0
 
     mutating func append(_ session: String, at load: Int) {

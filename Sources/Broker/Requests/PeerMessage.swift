@@ -41,7 +41,7 @@ package enum PeerMessage: Sendable {
     /// Reports who is connected to an event loop.
     case users(UserList)
 
-    /// Under which conditions the message is returned to its sender if the destination node is unreachable.
+    /// Whether the sender gets the message back if the destination node is unreachable, and in which cases.
     package var returnPolicy: ReturnPolicy {
         switch self {
         // Once a request is sent, the responder may be processing it. So only unsent requests can be rerouted.
@@ -104,7 +104,7 @@ package struct RoutedRequest: Sendable, Equatable {
     package let user: String
     /// How long the requester waits.
     package let timeout: Duration
-    /// One JSON value, byte for byte.
+    /// The request's data: one JSON value, exactly as the requester sent it.
     package let payload: [UInt8]
 
     package init(

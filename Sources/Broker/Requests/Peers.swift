@@ -6,7 +6,7 @@ package struct Peers {
     package private(set) var runs: Set<Origin> = []
     /// Living nodes that cannot be reached. Their clients get no requests or group messages.
     private(set) var unreachable = UnreachableNodes()
-    /// The earlier runs of nodes that have since stopped or restarted, and from which no more messages are expected.
+    /// The nodes (as id and epoch) that have stopped or restarted. No more messages are expected from these epochs.
     package private(set) var ended = EndedRuns()
     /// When each node went down or became unreachable. Omits nodes that this node has never reached.
     private(set) var lostSince: [NodeID: WallTime] = [:]

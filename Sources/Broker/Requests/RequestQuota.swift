@@ -1,7 +1,8 @@
 /// Limits the number and size of one event loop's pending requests.
 ///
-/// A single user can use up a limit, which would block all other users. To prevent this, users whose own requests take
-/// up at most 5% of each limit may exceed the limits. They can send requests until the total reaches twice the limit.
+/// One user could use up a limit and block all other users. To prevent this, there is extra room for light users. For
+/// example, assume that a limit of 1,000 requests is reached. Every user can then still have 50 pending requests (5%),
+/// until the total is 2,000. The limit on bytes works in the same way.
 struct RequestQuota {
     private struct Usage {
         var count = 0

@@ -26,8 +26,8 @@ package struct RequestRouter {
     private(set) var counts = AnnouncementCounts<ConnectionID>()
 
     private struct Client {
-        /// The topics whose requests this client answers. The value says whether the subscription is active, so that
-        /// the client can receive requests.
+        /// The topics whose requests this client answers. The value is true once the subscription is active. Only then
+        /// does the client receive requests.
         var registrations: [TopicName: Bool] = [:]
         /// The numbers of the client's own pending requests.
         var asked: Set<UInt64> = []
@@ -78,8 +78,8 @@ package struct RequestRouter {
         turn.expire(.request(number), at: deadline)
         guard responders[command.topic] == nil else { return assign(number, avoiding: peers, &sessions, &turn) }
         // No responder is known, but do not fail the request yet. A responder may have just subscribed, and its
-        // announcement may still be waiting in this loop's queue, because a loop reads its sockets first. Send a
-        // message through the same queue, and look for a responder again when that message arrives.
+        // announcement may still be waiting in this loop's queue, because a loop reads its sockets first. So put a
+        // message at the end of that queue, and look for a responder again when that message arrives.
         let id = RequestID(origin: location.origin, loop: location.loop, number: number)
         turn.emit(.peerMessage(.unanswered(id, .absent, from: ""), to: location.origin.node, loop: location.loop))
     }
@@ -209,7 +209,7 @@ package struct RequestRouter {
         }
     }
 
-    /// The request with this id, if the session is its current responder; otherwise nil.
+    /// Returns a pending request, but only if it is currently assigned to the responder `session`.
     private func request(_ id: RequestID, of session: String) -> PendingRequest? {
         guard id.origin == location.origin, let request = requests[id.number], request.responder?.session == session
         else { return nil }
@@ -285,10 +285,10 @@ package struct RequestRouter {
 
     // MARK: Answering
 
-    /// Checks the presence limits before a connection becomes a responder. Returns nil if there is room, or if the
-    /// connection already responds on this topic.
+    /// Checks the presence limits before a connection becomes a responder, because each responder needs a presence
+    /// entry. Returns nil if there is room, or if the connection already responds on this topic.
     ///
-    /// - Parameter announced: how many of this loop's presence entries, of any kind, count against its limit.
+    /// - Parameter announced: the number of presence entries, of any kind, that count towards this loop's limit.
     package func registrationRefusal(_ name: TopicName, _ connection: ConnectionID, announced: Int) -> Refusal? {
         if clients[connection]?.registrations[name] != nil { return nil }
         let limit = settings.presencesPerConnection
@@ -374,7 +374,7 @@ package struct RequestRouter {
         turn.answer(.requested(.replyTaken(command.replyTo)), connection, reference)
     }
 
-    /// The peer messages that report a reply to the requester's event loop.
+    /// Converts a responder's reply into the peer messages for the requester's event loop.
     private func peerMessages(for command: Command.RequestReply, to id: RequestID, from session: String)
         -> [PeerMessage]
     {

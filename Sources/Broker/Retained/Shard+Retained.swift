@@ -2,7 +2,7 @@ import Model
 
 extension Shard {
     /// Stores a message as its topic's retained message, if it has ``RetainedMessage/marker``. Returns the reason if
-    /// that fails. Tables have no retained message, because their rows have separate permissions.
+    /// storing fails. Tables have no retained message, because each of their rows has its own permissions.
     ///
     /// Call this before the message is sequenced, so that the row in `$retained` is written first. The acknowledgement
     /// of the message then covers the row too. Also, a client that subscribes just after the message was delivered
@@ -38,7 +38,8 @@ extension Shard {
         }
         sessions[sessionIndex].deferReply()
         sessions[sessionIndex].reads.enqueue(.retained(lookup))
-        // A search through many names must let other connections run between its pages.
+        // Read each later page in a new iteration of the event loop, so that a long search does not block other
+        // connections.
         guard last == nil else { return turn.schedule(.listing(sessions[sessionIndex].connection), at: .zero) }
         startReads(sessionIndex, &turn)
     }

@@ -20,8 +20,7 @@ struct RowDeletionQueue {
 
     /// The maximum number of queued publishes, and their maximum total payload size in bytes.
     private static let limit = (count: 1_024, bytes: 8 << 20)
-    /// Rows are read only for this many publishes at the front of the queue. This limits the number of concurrent
-    /// reads.
+    /// How many publishes at the front of the queue may have their rows read at the same time.
     private static let readLimit = 64
 
     private var items: [Item] = []
@@ -40,8 +39,8 @@ struct RowDeletionQueue {
         byteCount += draft.size
     }
 
-    /// The deletions whose rows can be read now, as queue index and row key. A deletion must wait while an earlier
-    /// publish in the queue has the same key.
+    /// Returns the queue index and the row key of each deletion whose row can be read now. A deletion must wait while
+    /// an earlier publish in the queue has the same key.
     var readable: [(index: Int, key: String)] {
         var keys: Set<String> = []
         return items.prefix(Self.readLimit).enumerated().compactMap { index, item in

@@ -1,6 +1,7 @@
 import Model
 
-/// The publishes to tables that must wait while the last value of a row is read for its deletion.
+/// The publishes to tables that are waiting for a row deletion. Before a row is deleted, its last value must be read
+/// from the log, because the delete event includes that value.
 package struct RowDeletions {
     private let readBytes: Int
     /// A table has a queue only while a publish is waiting.

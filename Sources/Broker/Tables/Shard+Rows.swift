@@ -9,7 +9,8 @@ enum RowVisibility {
 }
 
 extension Shard {
-    /// Converts a table publish into a row write. The draft carries the client's rights, which the sequencer checks.
+    /// Converts a publish to a table into a write of one row. The returned `draft` carries the client's rights on the
+    /// table, because the sequencer checks them later.
     func draftRow(
         _ publish: Command.Publish, _ definition: TopicDefinition, _ principal: Principal
     ) throws(Refusal) -> (message: RowMessage, draft: RowDraft) {
@@ -21,7 +22,8 @@ extension Shard {
         return (message, draft)
     }
 
-    /// What a session sees of a message. Only table rows and schedule reports can be hidden.
+    /// What a session sees of a message. Only two kinds of messages can be hidden: table rows, and reports about
+    /// schedules.
     func visibility(of item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex) -> RowVisibility {
         if message.topic.isSystem, message.topic.text == ScheduleReport.topic {
             return isReportReadable(message, publishedAt: item.record.time, sessionIndex) ? .shown : .hidden
@@ -32,7 +34,8 @@ extension Shard {
         return (item.replacedReaders ?? row.former).include(principal) ? .ended : .hidden
     }
 
-    /// Whether the session's user created the report's schedule, or may read all of that schedule's topics.
+    /// Whether a session may read a report about a schedule. Its user must be an admin, have created the schedule, or
+    /// be allowed to read all of the schedule's topics.
     private func isReportReadable(_ message: Message, publishedAt time: HybridTime, _ sessionIndex: SessionIndex)
         -> Bool
     {
@@ -61,8 +64,8 @@ extension Shard {
         return Sequenced(sequence: item.sequence, record: record.with(.message(end)))
     }
 
-    /// Switches a table to per-subscriber checks, because one of its rows has restricted readers. Its subscribers leave
-    /// the list that receives every message.
+    /// Marks a table as having rows that only some users may read. From now on, each message is checked separately for
+    /// each subscriber, and no longer broadcast to all of them.
     func restrict(_ topic: TopicIndex, _ turn: inout Turn) {
         guard !topics[topic].isRestricted else { return }
         topics[topic].isRestricted = true
