@@ -9,11 +9,12 @@ package struct Principal: Equatable, Sendable {
     package let narrowing: TopicNarrowing?
     /// When the token expires; nil for never.
     package var expiry: WallTime?
-    /// Rights on individual topics, for example from a signed subscription. They apply regardless of the roles and the
-    /// `topics` claim. The topic's permission mask must still allow the action.
+    /// Rights on individual topics, for example from a signed subscription. The user has these rights even if the roles
+    /// or the `topics` claim do not give them. The topic's permission mask must still allow the action.
     package var grants: [TopicName: TopicRights] = [:]
-    /// Rights on all streams that are open to guests. A protocol sets these rights if it checks each command against
-    /// its own access rules. The rights do not apply to system topics, tables or requests to responders.
+    /// Rights on every stream whose permission mask gives them to guests. They are for protocols that have their own
+    /// access rules and check each command themselves. The rights do not apply to system topics, tables or requests to
+    /// responders.
     package var delegatedRights: TopicRights = []
 
     package init(
@@ -53,8 +54,8 @@ package final class TopicNarrowing: Equatable, Sendable {
     package let read: [TopicFilter]
     package let write: [TopicFilter]
     package let manage: [TopicFilter]
-    /// Filters for the topics that the user may consume from without `write` access. These topics must also match a
-    /// filter in `read`.
+    /// Filters for the topics from which the user may consume, for example in a queue group, even without `write`
+    /// access. These topics must also match a filter in `read`.
     package let consume: [TopicFilter]
 
     package init(

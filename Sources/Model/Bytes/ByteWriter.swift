@@ -56,7 +56,8 @@ package struct ByteWriter {
     /// generic version for callers in other modules.
     package mutating func raw(_ value: [UInt8]) { bytes.append(contentsOf: value) }
 
-    /// Appends several fields of at most `limit` bytes in all. This is much faster than appending each of them.
+    /// Appends several fields in one step, which is much faster than appending them one by one. Together, the fields
+    /// must fit in `limit` bytes.
     @inline(__always)
     mutating func fields(upTo limit: Int, _ write: (inout FieldWriter) -> Void) {
         withUnsafeTemporaryAllocation(byteCount: limit, alignment: 1) { buffer in

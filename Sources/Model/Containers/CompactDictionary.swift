@@ -1,10 +1,10 @@
 import OrderedCollections
 
-/// A dictionary that stores its entries next to each other, for tables with an entry for every topic.
+/// A dictionary that stores its entries next to each other. It saves memory when there is an entry for every topic.
 ///
-/// A standard dictionary reserves a whole key and value for every free bucket, so it needs up to 2.7 times the size of
-/// its entries. Here a bucket takes only a few bytes. Removal takes constant time because, unlike `OrderedDictionary`,
-/// this type does not keep the order of its entries.
+/// In a standard dictionary, even an empty bucket has room for a key and a value, so the dictionary needs up to 2.7
+/// times the size of its entries. Here a bucket takes only a few bytes. Unlike `OrderedDictionary`, this type does not
+/// keep the order of its entries, so removal takes constant time.
 @usableFromInline
 package struct CompactDictionary<Key: Hashable, Value> {
     @usableFromInline var storedKeys: OrderedSet<Key>
@@ -66,7 +66,7 @@ package struct CompactDictionary<Key: Hashable, Value> {
 }
 
 extension CompactDictionary: Sequence {
-    // With an opaque result type, loops in other modules would not be specialized.
+    // The result type is spelled out. With an opaque type, the compiler would not specialize loops in other modules.
     @inlinable package func makeIterator() -> LazyMapSequence<Range<Int>, (key: Key, value: Value)>.Iterator {
         storedValues.indices.lazy.map { (key: storedKeys[$0], value: storedValues[$0]!) }.makeIterator()
     }

@@ -8,11 +8,11 @@
 package struct Cursor: Equatable, Sendable {
     /// The last offset seen in each partition; never 0.
     package private(set) var offsets: [Partition: UInt64]
-    /// The summary entries. For each node and topic generation, the reader has seen all messages of this epoch and of
-    /// all earlier epochs.
+    /// The summary entries: one epoch for each node and topic generation. The reader has seen all messages that the
+    /// node wrote in that epoch and in earlier epochs.
     private var completeRuns: [Lineage: Epoch] = [:]
 
-    /// All runs of one node in one generation of the topic.
+    /// Identifies all partitions that one node has written in one generation of the topic.
     private struct Lineage: Hashable {
         let node: NodeID
         let generation: UInt32
@@ -22,9 +22,10 @@ package struct Cursor: Equatable, Sendable {
 
     /// The maximum number of partitions in a cursor from a client.
     package static let maximumPartitions = 16_384
-    /// The offset that marks a summary entry: the reader has seen all messages of one run of a node, and of the node's
-    /// earlier runs. The value is 2⁵³ − 1, the largest integer that every JSON parser represents exactly. No real
-    /// offset reaches it.
+    /// The offset that marks a summary entry. Such an entry means that the reader has seen all messages that a node
+    /// wrote in one epoch and in all earlier epochs.
+    ///
+    /// The value is 2⁵³ − 1, the largest integer that every JSON parser represents exactly. No real offset reaches it.
     package static let completeOffset: UInt64 = 9_007_199_254_740_991
 
     package init() {
@@ -71,7 +72,7 @@ package struct Cursor: Equatable, Sendable {
     }
 }
 
-// Runs that were read completely.
+// Summary entries. Each marks all partitions of a node, up to some epoch, as completely read.
 extension Cursor {
     /// Marks a partition as completely read, together with the partitions that the same node wrote in earlier epochs.
     package mutating func complete(through partition: Partition) {
@@ -85,20 +86,20 @@ extension Cursor {
         return partition.origin.epoch <= last
     }
 
-    /// For each node and generation, the newest completely read run.
+    /// For each node and topic generation, the newest partition that is marked as completely read.
     package var completePartitions: some Collection<Partition> {
-        // Lazy, because a client can list thousands of runs and this may be called for every message. Usually only the
-        // first entry is needed.
+        // The result is lazy, because a client's cursor can have thousands of entries, and this code may run for every
+        // message. Usually only the first entry is needed.
         completeRuns.lazy.map { lineage, epoch in
             Partition(origin: Origin(node: lineage.node, epoch: epoch), generation: lineage.generation)
         }
     }
 
-    /// Whether the cursor has both a summary entry and individual entries for partitions that the summary covers. Older
-    /// clients send such cursors.
+    /// Whether the cursor lists a partition individually although a summary entry already marks it as completely read.
+    /// Older clients send such cursors.
     package var isRedundant: Bool { !completeRuns.isEmpty && offsets.keys.contains { isComplete($0) } }
 
-    /// An equivalent cursor without the entries that a summary entry covers.
+    /// An equivalent cursor that omits the partitions that a summary entry already marks as completely read.
     package var reduced: Cursor {
         guard isRedundant else { return self }
         var reduced = self

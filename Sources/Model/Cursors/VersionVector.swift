@@ -1,5 +1,5 @@
-/// For every journal, the position of the last record that a node has. A journal is the sequence of records that one
-/// ``Origin`` has written in one ``Slot``.
+/// Tracks which records a node has, as the last position in each journal. A journal is the numbered sequence of records
+/// that one writer (``Origin``) has written in one hash bucket of topics (``Slot``).
 package struct VersionVector: Equatable, Sendable {
     /// Every origin, sorted. Each record needs several lookups, and a binary search is much faster than hashing.
     package private(set) var origins: [Origin] = []
@@ -70,8 +70,8 @@ package struct VersionVector: Equatable, Sendable {
         return entries
     }
 
-    /// One 64-bit hash for each slot. A hash covers the slot's journals from the origins for which `includes` returns
-    /// true. Equal vectors have equal hashes.
+    /// Returns one 64-bit hash for each slot, computed from the positions in that slot. Only the origins for which
+    /// `includes` returns true are hashed. Equal vectors have equal hashes.
     package func digest(where includes: (Origin) -> Bool) -> [UInt64] {
         var hashes = [UInt64](repeating: 0, count: Slot.count)
         for (origin, positions) in journals where includes(origin) {

@@ -1,6 +1,7 @@
 /// The id of a session, unique in the cluster. Its text is `PREFIX.NUMBER`.
 ///
-/// The first 1.6 million ids of an event loop fit in 15 bytes, so Swift stores them without an allocation.
+/// For the first 1.6 million sessions of an event loop, the text fits in 15 bytes. Swift stores such short strings
+/// without an allocation.
 package struct SessionName: Equatable, Sendable {
     /// 56 random bits that the event loop chose at startup.
     package let prefix: UInt64

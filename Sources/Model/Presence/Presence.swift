@@ -33,7 +33,8 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         /// The entry holds one event loop's subscriber count for the topic. The key names the loop instead of a
         /// connection.
         case subscribers = 4
-        /// The connection's consumer is a member of a consumer group. The entry's state is internal data for the nodes.
+        /// The connection has a durable consumer that is a member of a consumer group. The entry's state is internal
+        /// data for the nodes.
         case sharingConsumer = 20
 
         /// The lowest protocol version that supports this kind.
@@ -108,7 +109,7 @@ package struct PresenceEvent: Equatable, Sendable {
     package let count: Int
     /// Whether this is the user's first connection in the topic, counting all nodes.
     package let isNewUser: Bool
-    /// The user whose last connection has left the topic; nil if there is none.
+    /// The name of the user, if this change removed the user's last connection from the topic; otherwise nil.
     package let departedUser: String?
 
     package enum What: Sendable {
@@ -141,8 +142,8 @@ package struct PresenceList: Equatable, Sendable {
     package let count: Int
     /// The number of different users among the members.
     package let userCount: Int
-    /// The sum of the subscriber counts that the event loops announce for the topic. A subscriber can be counted here
-    /// even if it is not one of the `members`.
+    /// The number of subscriptions to the topic, summed over all event loops that announce a count. It can include
+    /// subscribers that are not listed in `members`.
     package let subscribers: Int
 
     package struct Member: Equatable, Sendable {

@@ -7,7 +7,7 @@ package struct JournalRead: Sendable {
     package let after: [UInt64]
     /// The approximate limit for the bytes of records in one answer. The first record is returned even if it is larger.
     package let byteLimit: Int
-    /// Restricts the read to this range of positions; nil for everything after `after`.
+    /// If set, only this range of positions is read. If nil, all records that follow the positions in `after` are read.
     package let run: AbsentRange?
 
     package init(origin: Origin, from: UInt64, after: [UInt64], byteLimit: Int) {
@@ -45,10 +45,10 @@ package struct JournalChunk: Sendable {
     package var next: UInt64
     /// Whether the read reached the end of the log.
     package var isAtEnd: Bool
-    /// Whether some records of the system slot no longer exist in the log. If so, the sender must send a snapshot of
-    /// the registry before it sends the items.
+    /// Whether some registry records (those of the system slot) no longer exist in the log. If so, the peer needs a
+    /// snapshot of the registry before it receives the items.
     package var needsSnapshot: Bool
-    /// Whether the chunk stops before damaged records that may still be repaired.
+    /// Whether the chunk ends early because the next records are damaged and may still be repaired.
     package var isHeldUp: Bool
     /// Whether the chunk omits superseded records, such as old versions of a row. If so, the peer's state is incomplete
     /// until it has received the rest of the log.

@@ -1,9 +1,10 @@
-/// A reader's place in a topic as one number, for protocols whose clients cannot keep a ``Cursor``.
+/// A reader's position in a topic, expressed as one number. It is for protocols whose clients cannot keep a ``Cursor``.
 ///
-/// Each node numbers a topic's messages from 1, in the order in which they reached it. A message's number equals the
-/// sum of the last offsets of all partitions just after the message arrived. For example, if two partitions are then at
-/// offsets 3 and 4, the message has number 7. Nodes can receive messages in different orders, so a number is valid only
-/// together with the node that assigned it.
+/// Each node numbers a topic's messages from 1, in the order in which it received them. Nodes can receive messages in
+/// different orders, so a number is valid only together with the node that assigned it.
+///
+/// The number is the sum of the latest offsets of all partitions. For example, if a message brings one partition to
+/// offset 3 while the only other partition is at offset 4, the message has number 7.
 package struct Bookmark: Equatable, Sendable {
     /// The node that assigned the number, its epoch at that time, and the generation of the topic.
     package let issuer: Partition
@@ -19,9 +20,10 @@ package struct Bookmark: Equatable, Sendable {
 /// A read that returns messages in this node's order, with their numbers. See ``Bookmark``.
 package struct NumberedRead: Sendable {
     package let start: Start
-    /// Whether to return the messages just before the start. The messages are in ascending order in either case.
+    /// If true, the read returns the messages before the start position instead of those after it. The messages are in
+    /// ascending order in either case.
     package let isBackward: Bool
-    /// The read waits until this node has appended everything up to this local sequence number.
+    /// The read waits until this node's log contains all records up to this local sequence number.
     package var through: UInt64
 
     /// A place between two messages.
@@ -31,9 +33,10 @@ package struct NumberedRead: Sendable {
         case cursor(Cursor)
         /// After the message with this number.
         case number(UInt64)
-        /// After the message that had this number before this node restarted. The epoch identifies the earlier run that
-        /// assigned the number. `current` is the node's present origin, and `restart` is the last local sequence number
-        /// before the latest restart.
+        /// After the message with a number that this node assigned before a restart.
+        ///
+        /// The first two values are the number and the epoch in which it was assigned. `current` is the node's id and
+        /// present epoch. `restart` is the last local sequence number before the latest restart.
         case formerNumber(UInt64, Epoch, current: Origin, restart: UInt64)
         /// After a message that was just published.
         case message(Receipt)
@@ -47,6 +50,6 @@ package struct NumberedRead: Sendable {
 }
 
 extension Cursor {
-    /// The sum of all offsets. Summary entries do not count.
+    /// The sum of all offsets, except those of summary entries (see ``Cursor``).
     package var messageCount: UInt64 { offsets.values.reduce(0) { $0.addingWithSaturation($1) } }
 }

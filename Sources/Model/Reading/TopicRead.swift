@@ -7,36 +7,41 @@ package struct TopicRead: Sendable {
     /// always returned.
     package let messageLimit: Int
     package let byteLimit: Int
-    /// Whether the reader is a queue group. If a message was published more than once, a group gets the copy with the
-    /// earliest timestamp, even if it has already read a later copy.
+    /// Whether the reader is a queue group. This matters if a message was published more than once. A group always gets
+    /// the copy with the earliest timestamp, even if it has already read another copy.
     package let isForGroup: Bool
     /// Whether the answer may wait a few seconds for damaged records to be repaired.
     package let waitsForRepairs: Bool
     /// In the mode `following`, the only partition to read; nil to read all partitions.
     ///
-    /// If a partition is set, the page includes its messages even if they are duplicates of messages in other
-    /// partitions. A reader that has moved here from another node can then fetch the same copy that it delivered there.
+    /// If a partition is set, the read does not filter out messages that duplicate those of other partitions. A reader
+    /// that has moved from another node needs this to fetch exactly the copy that it delivered on that node.
     package let partition: Partition?
-    /// The last offset that the reader's event loop has seen in each partition, including old partitions. Set this
-    /// property to request ``TopicPage/numbers``.
+    /// Set this property to get message numbers in ``TopicPage/numbers``. The value is the last offset that the
+    /// reader's event loop has seen in each partition, including old partitions.
     package var numberedHeads: Cursor?
 
     /// What to read, and in which order.
     package enum Mode: Sendable {
-        /// The messages that come after `cursor` and also after the local sequence number `after`, ordered by local
-        /// sequence number. The read waits until this node has appended everything up to `through` to its log.
-        case following(cursor: Cursor, after: UInt64, through: UInt64)
-        /// Messages ordered by (time, origin). Starts after `since`, or returns the newest messages if `since` is nil.
+        /// Reads the messages that a reader at `cursor` has not seen yet, in the order in which this node received
+        /// them.
         ///
-        /// `before` is an exclusive upper bound for paging backwards. It works even if the message with that stamp no
-        /// longer exists.
+        /// `after` and `through` are local sequence numbers. The read skips all records up to `after`. It does not
+        /// start until this node's log contains all records up to `through`.
+        case following(cursor: Cursor, after: UInt64, through: UInt64)
+        /// Reads messages in the order of their stamps (time, then origin). The read starts after `since`. If `since`
+        /// is nil, it returns the newest messages.
+        ///
+        /// To page backwards, set `before`: only messages with an earlier stamp are returned. This works even if the
+        /// message with that stamp no longer exists.
         case history(since: ReadStart?, until: WallTime?, before: Stamp? = nil)
-        /// Messages in local sequence order, starting or ending at a number. Needs ``TopicRead/numberedHeads``.
+        /// Reads messages by their numbers (see ``Bookmark``), in the order in which this node received them.
+        /// ``TopicRead/numberedHeads`` must be set.
         case numbered(NumberedRead)
         /// Converts a ``ReadStart`` to a cursor, and lists the gaps after it. Returns no messages.
         case resolve(ReadStart, through: UInt64)
-        /// The table row with this key: one message, or none if the row does not exist. Waits until this node has
-        /// appended everything up to `through`.
+        /// Reads the table row with this key. The result is one message, or none if the row does not exist. The read
+        /// waits until this node's log contains all records up to the local sequence number `through`.
         case row(String, through: UInt64)
     }
 
@@ -104,21 +109,25 @@ package struct Gap: Equatable, Sendable {
 /// The result of a read.
 package struct TopicPage: Sendable {
     package var messages: [Sequenced]
-    /// For `following` and `resolve`: the ranges of offsets whose messages are gone, in order.
+    /// The ranges of offsets whose messages are gone, in order. Set only in the read modes `following` and `resolve`.
     package var gaps: [Gap]
-    /// The partitions in the request's cursor that are so old that this node has forgotten their epochs.
+    /// The partitions in the request's cursor that this node has forgotten because they are too old.
     package var forgotten: [Partition]
-    /// For `following`, the reader's new cursor. For `resolve`, the cursor to start from. For `history`, the cursor
-    /// after the last returned message.
+    /// The meaning depends on the read mode:
+    /// - `following`: the reader's new cursor.
+    /// - `resolve`: the cursor to start from.
+    /// - `history`: the cursor after the last returned message.
     package var cursor: Cursor
-    /// For `following`: the local sequence number up to which messages were read.
+    /// The local sequence number up to which messages were read. Used in the read mode `following`.
     package var reached: UInt64
     /// Whether there are more matching messages.
     package var more: Bool
     /// Maps each message's local sequence to its message number, if the read asked for numbers. See ``Bookmark``.
     package var numbers: [UInt64: UInt64] = [:]
-    /// Set only in the mode `numbered`. Normally, this is the number of the topic's newest message. If the read starts
-    /// at `.message`, it is the number of the message named there. It is nil if the start of the read is unknown.
+    /// The number of the topic's newest message. If the read starts at `.message`, this is the number of that message
+    /// instead.
+    ///
+    /// Set only in the read mode `numbered`, and nil if the start position is unknown.
     package var number: UInt64?
 
     package init(

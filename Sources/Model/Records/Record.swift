@@ -1,4 +1,4 @@
-/// A replicated record, exactly as the node that wrote it has sequenced it. Immutable, so that threads can share it.
+/// A replicated record, exactly as its origin node wrote it. Immutable, so that threads can share it.
 package final class Record: Sendable {
     package let origin: Origin
     package let slot: Slot
@@ -6,8 +6,8 @@ package final class Record: Sendable {
     package let position: UInt64
     /// The record's timestamp. The timestamps of one origin strictly increase.
     package let time: HybridTime
-    /// The record's dependency: the last position in its origin's `system` journal at the time of writing. A node that
-    /// receives this record must first apply the `system` journal up to that position.
+    /// How many registry records (those of the `system` journal) the record's origin had written before this record. A
+    /// node must apply those records before it applies this one.
     package let seen: UInt64
     package let body: Body
     /// The message; nil for other records.
@@ -121,7 +121,7 @@ package final class Message: Sendable, Equatable {
         size + (metadata?.headers.count ?? 0) * Self.headerOverhead + (formerPayload?.count ?? 0)
     }
 
-    /// Compares the fields that every node stores.
+    /// Compares only the fields that are stored on every node.
     package static func == (left: Message, right: Message) -> Bool {
         left === right
             || left.topic == right.topic && left.generation == right.generation && left.offset == right.offset

@@ -182,7 +182,8 @@ extension DepartureRecord {
 }
 
 extension TopicSettings {
-    /// Encodes the retention limits (0 for no limit, otherwise the limit plus 1) and the permission mask.
+    /// Encodes the retention limits and the permission mask. Each limit is written as its value plus 1, so that 0 can
+    /// mean unlimited.
     package func encode(into writer: inout ByteWriter) {
         for limit in [retention.messages, retention.bytes, retention.seconds] {
             writer.varint(limit.map { $0 &+ 1 } ?? 0)

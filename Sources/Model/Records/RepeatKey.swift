@@ -8,8 +8,8 @@ package struct RepeatKey: Hashable, Sendable {
     package let messageID: String
     /// A hash of the content, valid only within this process.
     ///
-    /// The hash is nil for messages that the nodes publish themselves, such as scheduled messages. Their duplicates are
-    /// recognized by id alone, because two nodes may produce different content for the same message.
+    /// The hash is nil for messages that the nodes publish themselves, such as scheduled messages. Two nodes may
+    /// produce different content for the same scheduled message, so only the id is compared.
     private let digest: Int?
 
     /// - Parameter event: nil for a table row, because the node sets the event of a row, not the publisher.
@@ -48,7 +48,8 @@ package struct RepeatKey: Hashable, Sendable {
         return hash.finalize()
     }
 
-    /// Whether a message from this source and publisher is a duplicate only if its content matches as well as its id.
+    /// Whether the content must be compared, in addition to the id, to recognize a duplicate. This is false for
+    /// messages that the nodes publish themselves.
     private static func comparesContent(source: String, _ publisher: String) -> Bool {
         !source.isEmpty && !publisher.hasPrefix("$")
     }

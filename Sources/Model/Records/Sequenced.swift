@@ -10,14 +10,14 @@ package struct Sequenced: Sendable {
     /// Whether the message must not be delivered: it is a duplicate, has expired, belongs to a deleted topic, or is an
     /// old version of a row.
     package let isSilent: Bool
-    /// Whether this duplicate has an earlier timestamp than the copy that arrived first. Subscribers skip it; queue
-    /// groups receive it.
+    /// Whether the message is a duplicate, but has an earlier timestamp than the copy that arrived first. Subscribers
+    /// skip such a message, and queue groups receive it.
     ///
     /// Copies of a message can reach the nodes in different orders. Groups always use the copy with the earliest
     /// timestamp, so that all nodes agree on which node dispatches the message.
     package let isEarlierCopy: Bool
-    /// Whether this is a placeholder for lost messages of a memory topic. This node will never receive the missing
-    /// messages up to and including this offset.
+    /// Whether the record is only a placeholder for lost messages of a memory topic. Its offset is that of the last
+    /// lost message. This node will never receive these messages.
     package let isLost: Bool
     /// Whether the record's sync can be delayed and batched, because no publisher is waiting for it.
     package let isSyncDeferred: Bool
@@ -83,8 +83,8 @@ package struct Draft: Sendable {
     package let timeToLive: Duration?
     package let payload: [UInt8]
     package let metadata: MessageMetadata?
-    /// Whether this node writes its own record even if the message is a duplicate from another origin. The
-    /// acknowledgement level `replicated` needs this, because a node can count replicas only for its own records.
+    /// Whether this node writes the message even if it already has a copy from another origin. The acknowledgement
+    /// level `replicated` needs this, because a node can count replicas only for records that it wrote itself.
     package let needsOwnRecord: Bool
     /// Whether the publisher waits for the acknowledgement level `stored` or `replicated`.
     package let isAwaited: Bool

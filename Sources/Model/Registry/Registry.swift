@@ -2,9 +2,9 @@
 ///
 /// The result of merging records does not depend on their order, so all nodes end up with the same registry.
 package struct Registry: Equatable, Sendable {
-    /// The topics by name. Deleted topics are included until a purge has begun.
+    /// The topics by name. Deleted topics are included too, unless their names have been purged.
     package private(set) var entries = CompactDictionary<TopicName, TopicEntry>()
-    /// The deleted topics whose names were replaced by fingerprints; nil until a purge has begun.
+    /// The deleted topics whose names were replaced by fingerprints; nil if the registry has never been purged.
     private var forgotten: ForgottenNames?
     /// All known members that were not removed, with the name from their newest record.
     package private(set) var members: [NodeID: Member]
@@ -57,7 +57,8 @@ package struct Registry: Equatable, Sendable {
         transition(of: entry.name) { $0.merge(entry) }
     }
 
-    /// Saves memory by using another registry's instance of a definition. Does nothing if the definitions differ.
+    /// If the registry has an equal definition, replaces it with this instance. Sharing one instance between registries
+    /// saves memory.
     package mutating func share(_ definition: TopicDefinition) { entries[definition.name]?.share(definition) }
 
     package mutating func merge(_ member: MemberRecord, stamp: Stamp) {
@@ -89,7 +90,7 @@ package struct Registry: Equatable, Sendable {
             .sorted { ($0.created.milliseconds, $0.id) < ($1.created.milliseconds, $1.id) }
     }
 
-    /// The limit that prevents the creation of another schedule; nil if it can be created.
+    /// Returns the limit that a new schedule would exceed; nil if the schedule can be created.
     ///
     /// - Parameters:
     ///   - isOfAdmin: whether the creator is an admin. The limits per user do not apply to admins.
@@ -219,8 +220,8 @@ package struct TopicTransition: Equatable, Sendable {
     package let name: TopicName
     package let before: TopicDefinition?
     package let after: TopicDefinition?
-    /// The initial offsets of a newly created topic. Empty unless its messages reached this node before its creation
-    /// record did.
+    /// The offsets at which a newly created topic starts. Usually empty. It has entries only if some of the topic's
+    /// messages reached this node before the record that creates the topic.
     package let heads: Cursor
 
     package init(name: TopicName, before: TopicDefinition?, after: TopicDefinition?, heads: Cursor = Cursor()) {

@@ -114,8 +114,8 @@ package struct TopicEntry: Equatable, Sendable {
         return changes
     }
 
-    /// The generation to use when the topic is next created. It saturates at `UInt32.max`: once that generation is
-    /// deleted, the topic cannot be created again.
+    /// The generation to use when the topic is next created. The value never exceeds `UInt32.max`. After that
+    /// generation is deleted, the topic cannot be created again.
     package var nextGeneration: UInt32 { ended.addingWithSaturation(1) }
 
     /// The revision of the current settings; 0 if there are none.

@@ -33,8 +33,8 @@ package struct RowReaders: Equatable, Sendable {
     }
 }
 
-/// Who could read earlier versions of a row. If such a reader may not read the new version, the reader is told to
-/// delete its copy of the row.
+/// Who could read earlier versions of a row. Readers who lose access with the new version are told to delete their copy
+/// of the row.
 package enum FormerReaders: Equatable, Sendable {
     case nobody
     case some(RowReaders)

@@ -1,11 +1,10 @@
 /// The table data of a message. The message's key identifies the row and the payload is its value. The payload `null`
 /// deletes the row.
 package struct RowVersion: Equatable, Sendable {
-    /// The version's revision: 1 for a new row, and otherwise 1 more than the revision that the publishing node had
-    /// before.
+    /// The version's revision. A new row has revision 1. Each write adds 1 to the revision that the publishing node
+    /// knows.
     ///
-    /// If the message duplicates a message from another origin, its revision is 0, so that it never replaces the
-    /// original.
+    /// A duplicate of a message from another origin has revision 0, so that it never replaces the original.
     package let revision: UInt64
     /// Who may read the row; nil for everybody who may read the table.
     package let readers: RowReaders?
@@ -38,7 +37,7 @@ package struct RowRank: Comparable, Sendable {
     }
 }
 
-/// What a node keeps in memory about a row, without its value.
+/// The metadata that a node keeps in memory for a row. It does not include the row's value.
 package struct RowHead: Equatable, Sendable {
     package let rank: RowRank
     /// Whether the row is deleted.

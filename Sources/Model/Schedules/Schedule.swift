@@ -5,8 +5,8 @@ package struct Schedule: Equatable, Sendable {
     package let name: String
     package let timing: Timing
     package let action: Action
-    /// The user who created the schedule. At every run, the action gets the current rights of this user's roles and
-    /// groups.
+    /// The user who created the schedule. Each time the action runs, it has the rights that this user's roles and
+    /// groups have at that time.
     package let creator: Principal
     package let created: WallTime
 
@@ -30,8 +30,8 @@ package struct Schedule: Equatable, Sendable {
     package static let intervals: ClosedRange<Duration> = .seconds(1) ... .seconds(31_536_000)
     /// The maximum number of schedules per cluster, and per non-admin user.
     package static let (limit, userLimit) = (1_000, 100)
-    /// The maximum number of schedule ids in use: per cluster, and per non-admin user. The id of a removed schedule
-    /// still counts as in use for the time ``idMemory``.
+    /// The maximum number of schedule ids in use: per cluster, and per non-admin user. After a schedule is removed, its
+    /// id still counts for 30 days (``idMemory``).
     package static let (idLimit, userIDLimit) = (100_000, 10_000)
     /// How long a removed schedule counts towards the id limits: 30 days. Even after that time, its id cannot be used
     /// again.
@@ -69,7 +69,7 @@ package struct Schedule: Equatable, Sendable {
         self.created = created
     }
 
-    /// The next run after `time`; nil if there is none.
+    /// When the schedule is next due after `time`; nil if never.
     package func due(after time: WallTime) -> WallTime? {
         switch timing {
         case .cron(let expression): return expression.next(after: max(time, created))
@@ -80,8 +80,8 @@ package struct Schedule: Equatable, Sendable {
         }
     }
 
-    /// The message id for the run that is due at this time. All nodes compute the same id, so the message is
-    /// deduplicated if two nodes execute the same run.
+    /// The id of the message that the schedule publishes at the time `due`. All nodes compute the same id. If two nodes
+    /// both publish the message, one copy is dropped as a duplicate.
     package func firingID(due: WallTime) -> String { "\(id)@\(due.milliseconds)" }
 }
 

@@ -4,8 +4,8 @@
 /// followed a wrong jump at once, messages would expire and be deleted for good. To prevent this, the calendar accepts
 /// a jump only after the jump has lasted for some time. Until then, the calendar advances with a monotonic clock.
 package struct Calendar: Sendable {
-    /// The calendar follows the system clock immediately if the two differ by less than this tolerance: 1 s. This is
-    /// well above the 128 ms that a time server corrects in one step (RFC 5905 §11.2).
+    /// The largest difference from the system clock that the calendar accepts immediately: 1 s. This is well above the
+    /// 128 ms at which NTP starts to correct a clock with a jump (RFC 5905 §11.2).
     package static let tolerance: Duration = .seconds(1)
     /// How long a jump must last before it is accepted: 10 minutes.
     package static let adoptionDelay: Duration = .seconds(600)

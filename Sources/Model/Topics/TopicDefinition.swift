@@ -60,10 +60,10 @@ package final class TopicDefinition: Equatable, Sendable {
                 && left.created == right.created && left.creator == right.creator && left.settings == right.settings
     }
 
-    /// Whether this is the dead-letter topic of `source`. The result is false if it is left over from an earlier,
-    /// deleted topic that had the same name as `source`.
+    /// Whether this topic is the dead-letter topic of `source`.
     ///
-    /// A dead-letter topic's generation is at least that of its source.
+    /// The name alone is not enough, because this topic may be left over from a deleted topic with the same name as
+    /// `source`. In that case, its generation is lower than that of `source`.
     package func keepsDeadLetters(of source: TopicDefinition) -> Bool {
         name == source.name.deadLetters && generation >= source.generation
     }

@@ -1,4 +1,5 @@
-// Other protocols allow names that Roost does not. Their endpoints map each such name to a distinct topic name.
+// Other protocols allow names that are not valid topic names in Roost. Escaping maps each of these names to its own
+// valid topic name.
 extension TopicName {
     /// Creates the topic name for a channel or topic of another protocol.
     ///

@@ -127,8 +127,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
         levels = []
     }
 
-    /// The levels before the first wildcard. All matching names are under this prefix. nil if the filter has no
-    /// wildcard or starts with a wildcard.
+    /// The levels before the first wildcard, for example `a/b` for the filter `a/b/+/c`. The value is nil if the filter
+    /// has no wildcard or starts with one.
     package var literalParent: TopicName? {
         guard let first = levels.firstIndex(where: { $0 == "+" || $0 == "#" }), first > 0 else { return nil }
         return TopicName(checked: levels[..<first].joined(separator: "/"))
