@@ -31,7 +31,7 @@ package protocol Ledger: AnyObject {
     /// Sequences the deletion of a topic.
     func destroyTopic(_ name: TopicName) -> Result<TopicWrite, Refusal>
 
-    /// Runs deferred work. Called at the end of an iteration of the event loop, after the loop has sent its deliveries.
+    /// Runs deferred work. The event loop calls this at the end of each iteration, after it has sent its deliveries.
     func endTurn()
 
     /// Removes and returns all records in this loop's mailbox, ordered by local sequence number.

@@ -79,9 +79,8 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The first rule that matches the name of a new topic; nil if none matches.
     func rule(for name: TopicName) -> TopicRule? { topicRules.first { $0.filter.matches(name) } }
 
-    /// Predicts the definition of a topic that does not exist yet, from the matching topic rule. Returns nil unless the
-    /// rule sets both the owner and the permission mask. With this prediction, the node can refuse a subscriber before
-    /// the topic is created.
+    /// Predicts the definition of a topic that does not exist yet, so that the node can refuse a subscriber before the
+    /// topic is created. Returns nil unless the matching topic rule sets both the owner and the permission mask.
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         guard let rule = rule(for: name), let owner = rule.owner, let permission = rule.permission else { return nil }
         return TopicCreation(
@@ -148,15 +147,19 @@ package struct AccessPolicy: Equatable, Sendable {
         return refusal
     }
 
-    /// The reason why `principal` may not subscribe to a wildcard; nil if it may. Any `read` grant is enough here,
-    /// because each matching topic is checked separately.
+    /// The reason why `principal` may not subscribe to a wildcard; nil if it may.
+    ///
+    /// A role must grant `read`, but it does not matter on which topics. Access to each matching topic is checked
+    /// separately.
     package func wildcardRefusal(_ filter: TopicFilter, for principal: Principal) -> Refusal? {
         let hasGrant = grants(of: principal).contains { $0.actions.contains(.read) }
         return isAdmin(principal) || hasGrant ? nil : refusal(.read, filter.text, principal)
     }
 
-    /// The reason why `principal` may not join a group on a wildcard; nil if it may. In addition to `read`, a role must
-    /// grant `consume` or `write` on some topic. Each matching topic is checked separately.
+    /// The reason why `principal` may not join a group with a wildcard filter; nil if it may.
+    ///
+    /// The roles must grant `read`, and either `consume` or `write`. It does not matter on which topics, because access
+    /// to each matching topic is checked separately.
     func wildcardGroupRefusal(_ filter: TopicFilter, for principal: Principal) -> Refusal? {
         let hasGrant = grants(of: principal).contains { $0.actions.contains(.consume) || $0.actions.contains(.write) }
         guard isAdmin(principal) || hasGrant else { return refusal(.consume, filter.text, principal) }
@@ -165,8 +168,8 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// The reason why `principal` may not see the metrics of the node and the cluster; nil if it may.
     ///
-    /// A role must grant `monitor`, on any topic. If the token has a `topics` claim, its `read` entries must contain
-    /// `#` or `$monitor`.
+    /// A role must grant `monitor`; it does not matter on which topics. If the token has a `topics` claim, the claim's
+    /// `read` list must also contain `#` or `$monitor`.
     package func monitoringRefusal(for principal: Principal) -> Refusal? {
         let isNarrowed = principal.narrowing.map { claim in
             !claim.read.contains { $0 == .everything || $0.text == "$monitor" }
@@ -177,8 +180,8 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// The reason why a principal may not send a request to a topic's responders; nil if it may.
     ///
-    /// A request needs the same permission as publishing. System topics are an exception: the user's roles are not
-    /// checked, only the permission mask and the token's `topics` claim. This is safe because only an admin can create
+    /// A request needs the same permission as publishing. For a system topic, it is enough that the permission mask and
+    /// the token's `topics` claim allow the request. Skipping the roles is safe there, because only an admin can create
     /// a system topic.
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
@@ -212,11 +215,11 @@ package struct AccessPolicy: Equatable, Sendable {
         }
     }
 
-    /// Whether an action is allowed on a topic. `isNamed` returns whether the roles (or the token's claim) list a given
-    /// action for a given topic.
+    /// Whether an action is allowed on a topic. `isNamed` looks up one action and one topic, either in the roles or in
+    /// the token's claim.
     ///
-    /// Users who can read or consume a topic can do the same with its dead letters. To consume a topic, a user needs
-    /// `read`, and either `consume` or `write`.
+    /// This method adds two rules. Users who can read or consume a topic can do the same with its dead letters. To
+    /// consume a topic, a user needs `read`, and either `consume` or `write`.
     private static func holds(
         _ action: AccessAction, on name: TopicName, _ isNamed: (AccessAction, TopicName) -> Bool
     ) -> Bool {
@@ -278,16 +281,18 @@ extension TopicDefinition {
         case .read: rights(of: principal).contains(.read)
         case .write where kind == .table: !rights(of: principal).isDisjoint(with: Self.rowRights)
         case .write: rights(of: principal).contains(.execute)
-        // The permission mask of a system topic never grants Execute (publish), so Read is enough to consume.
+        // Consuming normally needs write access too. System topics are exempt, because their permission mask never
+        // allows publishing.
         case .consume: allows(.read, principal) && (name.isSystem || allows(.write, principal))
         case .manage: rights(of: principal).contains(.delete)
         case .create, .monitor: true
         }
     }
 
-    /// Whether ``Principal/delegatedRights`` can allow the action. In the permission mask, a principal with delegated
-    /// rights always counts as a guest and never as the owner. Its user name comes from another application, so a match
-    /// with the owner's name proves nothing.
+    /// Whether the permission mask allows the action for a principal with ``Principal/delegatedRights``.
+    ///
+    /// Such a principal always counts as a guest. Its user name comes from another application, so it is not the
+    /// topic's owner even if the names are equal.
     fileprivate func allowsDelegated(_ action: AccessAction) -> Bool {
         let needed: PermissionMask.Rights = action == .read ? .read : .execute
         return kind == .stream && settings.permission.guest.contains(needed)

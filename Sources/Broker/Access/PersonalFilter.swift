@@ -22,8 +22,8 @@ package struct PersonalFilter: Equatable, Sendable {
     /// The filter as written in the configuration.
     package var text: String { levels.joined(separator: "/") }
 
-    /// Whether the filter matches a topic's name for this user. The user's name must equal one whole level, so a user
-    /// called `ann/#` gains no access to additional topics.
+    /// Whether the filter matches a topic's name for this user. The user's name is compared literally with one level of
+    /// the topic's name. Wildcards and slashes in a user name such as `ann/#` therefore give no extra access.
     func matches(_ name: TopicName, for principal: Principal) -> Bool {
         guard !principal.isAnonymous, !principal.user.isEmpty, isForSystem || !name.isSystem else { return false }
         let given = name.text.topicLevels

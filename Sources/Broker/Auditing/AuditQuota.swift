@@ -4,8 +4,9 @@ import Model
 ///
 /// Once a user's daily quota is used up, further actions are only counted. The counts are recorded once per hour.
 package struct AuditQuota {
-    /// Each user's daily quota on each node: 512 KiB, enough for about 1,500 actions. In the 90 days for which `$audit`
-    /// keeps its entries, one quota adds up to 45 MiB. That is less than a fifth of the topic's 256 MiB.
+    /// Each user's daily quota on each node: 512 KiB, enough for about 1,500 actions.
+    ///
+    /// `$audit` keeps up to 256 MiB for 90 days. In that time, a user can add at most 45 MiB through one node.
     package static let bytesPerDay = 512 << 10
     /// The maximum number of users with an individual quota. All other users share a single quota.
     package static let userLimit = 10_000

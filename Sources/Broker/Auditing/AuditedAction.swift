@@ -51,8 +51,8 @@ package struct AuditedAction: Equatable, Sendable {
     }
 
     /// Whether the action belongs in the audit log. Invalid requests are left out, because they change nothing and
-    /// violate no permission. For example, a client that tries to create an existing topic at every start would
-    /// otherwise fill the log.
+    /// violate no permission. They could also fill the log: for example, a client may try to create the same topic
+    /// every time it starts.
     var isWorthRecording: Bool {
         switch refusal {
         case nil, .permissionDenied, .unavailable, .internal: true

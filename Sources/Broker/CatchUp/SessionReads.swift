@@ -6,8 +6,8 @@ import DequeModule
 package struct SessionReads<Job> {
     private var waiting = Deque<Job>()
     private var runningCount = 0
-    /// How many topic names this session's list-topics requests have scanned since the session last paused to let other
-    /// sessions run.
+    /// How many topic names the session has scanned for list-topics requests since its last pause. The session pauses
+    /// regularly to let other sessions run.
     package private(set) var namesChecked = 0
 
     package init() {}

@@ -31,8 +31,8 @@ extension Shard {
         }
     }
 
-    /// Delivers one message to a reader. Missing offsets before the message are reported as a gap with the reason
-    /// `jump`, or skipped silently if `jump` is nil.
+    /// Delivers one message to a reader. If offsets are missing before the message, they are reported as a gap, and the
+    /// parameter `jump` gives the reason. If `jump` is nil, no gap is reported.
     func deliverFromLog(
         _ item: Sequenced, _ sessionIndex: SessionIndex, _ topic: TopicIndex, jump: Gap.Reason?, _ turn: inout Turn
     ) {

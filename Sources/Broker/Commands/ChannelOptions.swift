@@ -1,7 +1,7 @@
 import Model
 
-/// Subscription options for protocols whose clients use channels without creating them first. They apply only to an
-/// exact topic name.
+/// Subscription options for protocols whose clients use channels without creating them first. The options do not apply
+/// to wildcard subscriptions.
 package struct ChannelOptions: Sendable {
     package var missingTopic = MissingTopic.refuse
     /// Rights that the session has on the topic for as long as the subscription exists. See ``Principal/grants``.
@@ -35,7 +35,7 @@ package struct TopicDefaults: Sendable {
     package var durability = TopicDefinition.Durability.disk
     /// The retention of the new topic; nil for the node's default.
     package var retention: Retention?
-    /// The retention to use instead of the node's default, if that default is unlimited.
+    /// The retention to use if ``retention`` is nil and the node's default is unlimited.
     package var fallbackRetention: Retention?
     /// The permission mask of the new topic; nil for the node's default.
     package var permission: PermissionMask?
@@ -69,8 +69,9 @@ package struct OccupancyOptions: OptionSet, Sendable {
     /// Whenever the number of `counted` subscriptions changes, the subscriber gets the new number as
     /// ``Notice/presenceCount(_:_:)``.
     package static let observesCount = OccupancyOptions(rawValue: 2)
-    /// The subscriber gets ``Notice/presence(_:)`` only when the first connection of a user joins, or when the last
-    /// connection of a user leaves. The subscriber gets these events and the list of members even if the topic has more
-    /// members than ``ShardSettings/listedMembers``.
+    /// The subscriber gets presence events per user instead of per connection. ``Notice/presence(_:)`` is sent only
+    /// when a user's first connection joins or the user's last connection leaves.
+    ///
+    /// The limit ``ShardSettings/listedMembers`` does not apply to these events or to the list of members.
     package static let observesUsers = OccupancyOptions(rawValue: 4)
 }

@@ -34,10 +34,11 @@ package enum Command: Sendable {
     /// Replaces the session's principal with one that the protocol has verified itself. Takes effect before the next
     /// request. Answered by ``Reply/authenticated(_:)``.
     indirect case assume(Principal)
-    /// Replaces the list of topics that the session watches. For each topic, the session gets the number of
-    /// subscriptions that have the option ``OccupancyOptions/counted``, as ``Notice/presenceCount(_:_:)``. The number
-    /// is sent once now, and again whenever it changes from 0 or to 0. Answered by ``Reply/pong`` after the initial
-    /// numbers.
+    /// Sets the topics that the session watches, replacing the previous list. The session learns when each topic
+    /// becomes occupied or empty. Only subscriptions with the option ``OccupancyOptions/counted`` count.
+    ///
+    /// The session first gets the current count of each topic as ``Notice/presenceCount(_:_:)``, and then
+    /// ``Reply/pong``. After that, it gets a notice whenever a count changes from 0 or to 0.
     ///
     /// No permission is checked, so the protocol must first verify that the client may watch these topics.
     case watchOccupancy([TopicName])
@@ -241,7 +242,8 @@ package enum Command: Sendable {
         package var subject: TraceSubject
         /// Whether to trace messages from now on. If false, the reply only describes the subscribers of the topic.
         package var follows: Bool
-        /// The principal whose permissions are checked if the traced user is not connected; nil if unknown.
+        /// If the traced user is not connected, the trace checks the permissions of this principal instead; nil if
+        /// unknown.
         package var absentee: Principal?
 
         package init(_ subject: TraceSubject, follows: Bool = true, absentee: Principal? = nil) {

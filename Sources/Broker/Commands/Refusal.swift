@@ -17,8 +17,8 @@ package enum Refusal: Error, Equatable, Sendable {
     case notATable(TopicName)
     /// The feature is not implemented, or not available for this kind of topic. The text says which case applies.
     case notSupported(String)
-    /// The cursor contains partitions that are so old that this node has forgotten them. Without them, the node cannot
-    /// tell which messages the client missed.
+    /// The cursor contains old partitions that this node has forgotten. The node therefore cannot tell which messages
+    /// the client missed.
     case cursorTooOld(TopicName, [Partition])
     /// The message did not reach the requested acknowledgement level in time. It may or may not be stored. A retry with
     /// the same messageId is safe.
@@ -47,9 +47,9 @@ package enum Refusal: Error, Equatable, Sendable {
     case queryQueueLimit(Int, bytes: Int)
     /// The node or the connection has reached its limit of presence entries. The associated value is the limit.
     case presenceLimit(Int)
-    /// The user cannot create another group with acknowledgements. The limit applies to the given topic, or to the
-    /// whole cluster if the topic is nil. `all` is the number of existing groups, and `own` is how many of them the
-    /// user created.
+    /// The user cannot create another queue group with acknowledgements. The first value is the topic whose limit was
+    /// reached, or nil for the limit of the whole cluster. `all` is the number of existing groups, and `own` is how
+    /// many of them the user created.
     case groupLimit(TopicName?, own: Int, all: Int)
     /// The request got no answer, or only part of one.
     case requestFailed(RequestFailure)

@@ -1,7 +1,7 @@
 /// Counts presence entries, in total and for each user.
 ///
-/// Each entry belongs to a holder, such as a connection. A connection can log in as a different user. When it then adds
-/// an entry, all of its entries move to the count of the new user.
+/// Each entry belongs to a holder, such as a connection. If a connection logs in as a different user, its entries still
+/// count for the old user at first. They all move to the new user when the connection adds another entry.
 struct AnnouncementCounts<Holder: Hashable> {
     private(set) var total = 0
     private var holders: [Holder: (user: String, count: Int)] = [:]

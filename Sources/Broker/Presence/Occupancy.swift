@@ -1,11 +1,13 @@
 import Model
 
 /// Counts each topic's subscriptions across the cluster. Only subscriptions with the option `counted` are included.
-/// Also notifies this event loop's connections if they observe a topic's count or its users. See ``OccupancyOptions``.
+/// This type also notifies the connections of this event loop that observe a topic's count or its users. See
+/// ``OccupancyOptions``.
 ///
-/// A loop announces only one presence entry per topic, even if many of its connections subscribe to the topic.
+/// Each loop announces its count for a topic as one presence entry, no matter how many of its connections subscribe.
 package struct Occupancy {
-    /// The maximum number of entries that the loops of a node announce together. Further subscriptions are refused.
+    /// The maximum number of subscriber counts on a node. Each event loop announces one count per topic. A subscription
+    /// that would exceed this limit is refused.
     package static let entriesPerNode = 250_000
     /// The maximum number of topics that a connection watches. Further ones are ignored.
     package static let watchLimit = 100

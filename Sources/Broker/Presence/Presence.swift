@@ -47,7 +47,7 @@ package struct Presence {
 
     /// Checks the presence options of a subscription. Returns nil if they are allowed.
     ///
-    /// - Parameter announced: how many of this loop's presence entries, of any kind, count against its limit.
+    /// - Parameter announced: the number of presence entries that count towards this event loop's limit.
     package func refusal(
         of filter: TopicFilter, _ options: Command.PresenceOptions, _ connection: ConnectionID, announced: Int
     ) -> Refusal? {
@@ -130,8 +130,8 @@ package struct Presence {
         turn.answer(.presenceSet(name), participant.connection, reference)
     }
 
-    /// Applies the rate limit when a connection logs in as another user. The switch counts as one change in each topic
-    /// in which the connection is present. Returns false if a limit is reached.
+    /// Applies the rate limit when a connection logs in as another user. For every topic in which the connection is
+    /// present, this counts as one presence change. Returns false if a limit is reached.
     mutating func chargeUserChange(of participant: Participant, at now: MonotonicTime) -> Bool {
         let names = members[participant.connection]?.keys.sorted() ?? []
         return names.allSatisfy { rates.charge(participant, in: $0, at: now) }
@@ -147,8 +147,8 @@ package struct Presence {
         }
     }
 
-    /// Tells the observers that a topic member joined, left or changed, on any node. In a large topic, schedules a
-    /// member count instead.
+    /// Tells the observers that a topic member on any node has joined, left or changed its state. In a large topic, the
+    /// observers only get the new number of members, after a delay.
     package mutating func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         notifyObservers(of: event, &turn)
         occupancy.memberChanged(event, &turn)
@@ -180,18 +180,19 @@ package struct Presence {
     /// Checks the limits for a subscription that other clients can see, just before it becomes live. Returns nil if the
     /// subscription is allowed.
     ///
-    /// - Parameter announced: how many of this loop's presence entries, of any kind, count against its limit.
+    /// - Parameter announced: the number of presence entries that count towards this event loop's limit.
     func joinRefusal(
         _ task: SubscribeTask, in name: TopicName, of session: Session, announced: Int, at now: MonotonicTime
     ) -> Refusal? {
         let old = session.subscriptions[task.filter]
         let isUnchanged = old?.presence == task.presence && old?.occupancy == task.channel.occupancy
         guard isUnchanged || rates.allows(session.participant, in: name, at: now) else { return .rateLimited }
-        // Other subscriptions may have taken the remaining room while this one was being set up.
+        // Check again, because other subscriptions may have used up the limit while this one was being set up.
         return refusal(of: task.filter, task.presence, task.connection, announced: announced)
     }
 
-    /// Counts a change of presence if the client ends or replaces a subscription that other clients can see.
+    /// Counts one change towards the presence rate limit when a client ends or replaces a subscription. Does nothing if
+    /// other clients cannot see the subscription.
     mutating func chargeLeaving(
         _ filter: TopicFilter, _ old: Session.Subscription, _ participant: Participant, at now: MonotonicTime
     ) {
@@ -199,7 +200,8 @@ package struct Presence {
         rates.charge(participant, in: name, at: now)
     }
 
-    /// Removes everything that an ended subscription has shown to other clients or observed of them.
+    /// Cleans up after a subscription has ended. Other clients no longer see or count the subscription, and it no
+    /// longer receives presence events.
     mutating func unsubscribed(
         _ filter: TopicFilter, _ old: Session.Subscription, _ participant: Participant, at address: AddressKey,
         _ turn: inout Turn
@@ -287,7 +289,8 @@ package struct Presence {
         for connection in typistsOfTopics[name] ?? ConnectionList() { stopTyping(name, connection, &turn) }
     }
 
-    /// Ends the typing and the watchlist of a closing connection. Its subscriptions are removed separately.
+    /// Clears the typing indicators of a closing connection, and its list of watched topics. The connection's
+    /// subscriptions are removed separately.
     package mutating func closed(_ connection: ConnectionID, _ turn: inout Turn) {
         occupancy.stopWatching(connection)
         guard typingStarts.removeValue(forKey: connection) != nil else { return }

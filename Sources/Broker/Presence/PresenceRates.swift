@@ -4,7 +4,8 @@ import Model
 ///
 /// Three actions count as a change: leaving a topic, replacing a state, and switching to another user. Joining a topic
 /// and closing the connection do not count, so that many connections of one user can reconnect at the same time.
-/// However, a client that has reached a limit cannot join a topic. It can still leave.
+///
+/// While a client is at a limit, it can still leave topics, but it cannot join any.
 struct PresenceRates {
     /// The maximum number of changes per second that a client makes in one topic.
     private static let topicLimit = 100

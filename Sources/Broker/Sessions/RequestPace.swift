@@ -9,7 +9,7 @@ import Model
 /// Holds that follow each other within the time ``calm`` form one period of overload, called an *excess*. The client
 /// gets one error for each such period, and is disconnected if the period lasts too long.
 struct RequestPace {
-    /// A period of overload ends when reading from the connection has not been paused for this long.
+    /// A period of overload ends after this much time without a pause in reading from the connection.
     static let calm: Duration = .milliseconds(250)
     /// The shortest time for which reading from the connection is paused. This avoids setting a timer for each request
     /// at high rates.
@@ -18,7 +18,7 @@ struct RequestPace {
     let perSecond: Int
     private var bucket: TokenBucket
     private var isHeld = false
-    /// When the last hold ended; nil if there was none.
+    /// When the last pause in reading ended; nil if there was none.
     private var released: MonotonicTime?
 
     init(perSecond: Int, burst: Int, at now: MonotonicTime) {
@@ -41,7 +41,8 @@ struct RequestPace {
         return .hold(until: max(bucket.debtEnds, now + Self.shortestHold), beginsExcess: isNew)
     }
 
-    /// Ends a hold. If more requests came in the meantime, the hold continues and the new end time is returned.
+    /// Ends a pause in reading. If more requests were counted during the pause, extends the pause instead and returns
+    /// its new end time.
     mutating func release(at now: MonotonicTime) -> MonotonicTime? {
         guard bucket.debtEnds <= now else { return bucket.debtEnds }
         isHeld = false

@@ -18,8 +18,8 @@ package struct Session {
     var pendingCursorEntries = 0
     /// The subscriptions that are being set up, by filter.
     var tasks: [TopicFilter: Set<SubscribeTask.ID>] = [:]
-    /// The conditions that the session's subscriptions put on messages. If a connection has additional sessions
-    /// (branches), their conditions count towards the limit of its main session.
+    /// The message filters (selectors) of the session's subscriptions. All sessions of a connection share one size
+    /// limit for selectors, which the main session tracks.
     var selectors = SelectorStore()
     /// For a branch (an additional session on a connection), the connection that it belongs to; otherwise nil.
     let root: ConnectionID?
@@ -65,7 +65,7 @@ package struct Session {
         /// Whether the subscription remains while its topic does not exist.
         var waitsForTopic = false
         var occupancy: OccupancyOptions = []
-        /// Start positions in topics that match the wildcard but are not known to this loop yet.
+        /// The client's start cursors for topics that match the wildcard, but that this event loop does not know yet.
         var pendingCursors: [TopicName: Cursor] = [:]
         /// How many entries of the subscription's `since` cursors count towards the session's limit on cursor entries.
         /// See `Cursor.excessEntryCount`.

@@ -52,7 +52,7 @@ package struct Sessions {
 
     /// Adds the main session of a connection, and starts to count its requests.
     ///
-    /// - Parameter rate: the limit in requests per second if the settings have none; nil for no limit.
+    /// - Parameter rate: the limit in requests per second; nil for no limit. A limit in the settings takes precedence.
     package mutating func insert(_ session: Session, rate: Int?, at now: MonotonicTime) -> SessionIndex {
         pacing.opened(session.connection, rate: rate, at: now)
         return insert(session)
@@ -87,9 +87,8 @@ package struct Sessions {
         if let session = index(of: connection) { self[session].completeDeferredReply() }
     }
 
-    /// Returns the main session of a connection. For an additional session (a branch), this is the session that opened
-    /// the connection. Otherwise, it is `session` itself. All sessions of a connection share the main session's limit
-    /// on selectors.
+    /// Returns the main session of a connection, which is the session that was opened first. `session` can be the main
+    /// session itself or an additional session (a branch).
     package func root(of session: SessionIndex) -> SessionIndex {
         self[session].root.flatMap { index(of: $0) } ?? session
     }
@@ -113,7 +112,8 @@ package struct Sessions {
 
     // MARK: Users
 
-    /// Changes the principal of a session. The session keeps its grants, because they belong to its subscriptions.
+    /// Changes the principal of a session. The session keeps its ``Principal/grants``, because those rights come from
+    /// its subscriptions and not from its user.
     package mutating func setPrincipal(_ principal: Principal, of session: SessionIndex) {
         forgetUser(of: session)
         let grants = self[session].principal.grants

@@ -157,8 +157,8 @@ extension Shard {
     /// group or answering requests.
     func consumeRefusal(_ sessionIndex: SessionIndex, _ topic: TopicIndex) -> Refusal? {
         guard let session = sessions[ifOpen: sessionIndex], let state = topics[ifKnown: topic] else { return nil }
-        // Only admins may consume this topic. Other users may read only some of the schedule reports, and a queue group
-        // cannot choose messages by who may read them.
+        // Only admins may consume schedule reports. A queue group gives any message to any member, without checking who
+        // may read it. A member who is not an admin could therefore receive reports that it is not allowed to see.
         if state.name.text == ScheduleReport.topic, !access.isAdmin(session.principal) {
             return .permissionDenied(action: AccessAction.consume.rawValue, topic: state.name.text)
         }
@@ -202,8 +202,8 @@ extension Shard {
         sessions[sessionIndex].wasWarnedOfExpiry = false
         guard let expiry = sessions[sessionIndex].principal.expiry else { return turn.cancel(.token(connection)) }
         let warning = expiry - settings.expiryWarning
-        // A client may answer each warning with another short-lived token. Delay the next warning to avoid a tight
-        // loop.
+        // A client may answer each warning with another short-lived token, which would trigger the next warning at
+        // once. Delay that warning to avoid a tight loop.
         let pause: Duration = wasWarned ? min(settings.expiryWarning, expiry - turn.now.wall) / 2 : .zero
         turn.schedule(.token(connection), at: turn.now.monotonic + max(.zero, pause, warning - turn.now.wall))
     }

@@ -7,8 +7,8 @@ import Model
 struct Expiries {
     static let grain: Duration = .milliseconds(10)
 
-    /// The items that expire at each rounded time. An empty set remains until that time, because its deadline is still
-    /// scheduled.
+    /// The items, grouped by their rounded expiry time. A set that becomes empty is kept until its time, because a
+    /// deadline is still scheduled for it.
     private var buckets: [MonotonicTime: Set<Item>] = [:]
 
     /// Something that can time out.
@@ -23,7 +23,8 @@ struct Expiries {
         case flight(UInt64)
     }
 
-    /// Adds a timeout. Returns the time for which the caller must schedule a deadline; nil if it is scheduled already.
+    /// Adds a timeout. Returns the rounded time, at which the caller must schedule a deadline. Returns nil if that
+    /// deadline already exists.
     mutating func insert(_ item: Item, at time: MonotonicTime) -> MonotonicTime? {
         let time = Self.rounded(time)
         guard buckets[time]?.insert(item) == nil else { return nil }

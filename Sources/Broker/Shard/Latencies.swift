@@ -71,7 +71,7 @@ package struct Latencies: Equatable, Sendable {
         note(isOwn ? .ownDelivery : .peerDelivery, startTime, count)
     }
 
-    /// Starts to measure the acknowledgement of a publish that arrived at `begin`.
+    /// Starts to measure the acknowledgement of a publish that arrived at `startTime`.
     package mutating func noteAcknowledgement(_ level: Acknowledgement, since startTime: MonotonicTime) {
         switch level {
         case .none: break
@@ -82,7 +82,9 @@ package struct Latencies: Equatable, Sendable {
     }
 
     private mutating func note(_ latency: Latency, _ startTime: Int64, _ count: UInt64) {
-        // Deliveries and acknowledgements of a batch alternate, so a matching entry is one of the last two.
+        // Reuse an entry with the same kind of latency and the same start time. Checking the last two entries is
+        // enough, because a batch of publishes normally adds one entry for its deliveries and one for its
+        // acknowledgements.
         for index in pending.indices.suffix(2)
         where pending[index].latency == latency && pending[index].startTime == startTime {
             pending[index].count += count

@@ -91,8 +91,10 @@ extension Shard {
         }
     }
 
-    /// Delivers a message to one subscriber. The message is skipped if it is silent (for example, a duplicate), if the
-    /// subscriber may not read it, or if it does not match the subscriber's filters.
+    /// Delivers a message to one subscriber. The message is skipped in these cases:
+    /// - Nobody must receive it, for example because it is a duplicate.
+    /// - The subscriber may not read it.
+    /// - It does not match the subscriber's filters.
     func deliverIfSelected(
         _ item: Sequenced, _ selected: inout SelectedMessage, _ sessionIndex: SessionIndex, _ topic: TopicIndex,
         _ turn: inout Turn
@@ -162,9 +164,9 @@ extension Shard {
         sendCursorNotice(sessionIndex, topic, &turn)
     }
 
-    /// Handles offsets that are missing in the live stream. In a stream, the offsets are reported as a gap. In a table,
-    /// they are skipped without a report, because they belong to row versions that were replaced before they reached
-    /// this node.
+    /// Handles offsets that are missing from the live messages of a topic. Normally, they are reported as a gap. A
+    /// table needs no report: its missing offsets are old row versions that were replaced before they reached this
+    /// node.
     private func handleMissingOffsets(_ gap: Gap, _ topic: TopicIndex, _ turn: inout Turn) {
         guard liveGapReason(topic) == nil else { return reportLiveGap(gap, topic, &turn) }
         if topics[topic].list != nil { topics[topic].silent.advance(gap.partition, to: gap.to) }
@@ -176,8 +178,8 @@ extension Shard {
         }
     }
 
-    /// The reason to report for offsets that are missing in the live stream; nil for a table, where missing offsets are
-    /// only replaced row versions.
+    /// The reason to report when offsets are missing from a topic's live messages. Returns nil for a table, because it
+    /// only misses old row versions, which need no report.
     func liveGapReason(_ topic: TopicIndex) -> Gap.Reason? {
         topics[topic].definition.kind == .table ? nil : jumpReason(topic)
     }
@@ -208,8 +210,8 @@ extension Shard {
         topics[topic].definition.durability == .memory ? .overrun : .lost
     }
 
-    /// Sends a cursor notice to the topic's list of live receivers, so that their cursors skip the messages that are
-    /// not delivered, such as duplicates.
+    /// Sends a cursor notice to the topic's live receivers. The notice moves their cursors past messages that were not
+    /// delivered, such as duplicates.
     func sendListCursor(_ topic: TopicIndex, _ turn: inout Turn) {
         guard topics[topic].hasSilent else { return }
         let silent = topics[topic].silent

@@ -5,7 +5,8 @@ import Model
 package struct PublishBatch {
     package var drafts: [Draft] = []
     var entries: [Entry] = []
-    /// The tables in which a row must be read before it can be deleted. The reads start after the batch is sequenced.
+    /// The tables in which a publisher wants to delete a row. Each such row must be read first. The reads start after
+    /// the batch is sequenced.
     var removals: Set<TopicName> = []
 
     package struct Entry {
@@ -28,8 +29,8 @@ package struct PublishBatch {
         }
     }
 
-    /// Reserves memory for up to `count` publishes, but for no more than 32. The batch may stay small, because any
-    /// other kind of request ends it.
+    /// Reserves memory for `count` publishes, up to a maximum of 32. Reserving more could be wasteful, because the
+    /// batch ends at the first request that is not a publish.
     mutating func reserve(forUpTo count: Int) {
         drafts.reserveCapacity(min(count, 32))
         entries.reserveCapacity(min(count, 32))
@@ -81,7 +82,8 @@ extension Shard {
         }
     }
 
-    /// Sequences the batch, sends the replies that need not wait, and delivers the messages.
+    /// Passes the batch to the sequencer, and delivers the messages. Replies that do not wait for durability are sent
+    /// at once.
     func sequence(
         _ batch: inout PublishBatch, _ turn: inout Turn
     ) {

@@ -38,8 +38,8 @@ package final class Shard {
     var directory: ConsumerDirectory?
     private(set) var peers = Peers()
     var monitoring: Monitoring
-    /// The shard's pending deadlines and reads. While the shard processes an input, they are moved into the ``Turn``,
-    /// and this property is empty.
+    /// The shard's pending deadlines and reads. This property is empty while the shard processes an input, because the
+    /// ``Turn`` holds them during that time.
     private var agenda: Agenda
     /// The most recent time passed in with an input.
     private var time = Now(monotonic: .zero, wall: WallTime(milliseconds: 0))
@@ -93,7 +93,7 @@ package final class Shard {
         case figures
         /// Some timeouts in ``Expiries`` expire.
         case expiry(MonotonicTime)
-        /// A node has been unreachable for so long that the requests routed to it must fail.
+        /// A node has been unreachable for too long. The requests that were routed to it now fail.
         case cutOff(NodeID)
         case groups
         case consumer(ConsumerID, ConsumerDeadline)
@@ -105,7 +105,8 @@ package final class Shard {
         case traces
         /// A request for trace events (``TraceOrder``) expires because it was not renewed.
         case traceOrders
-        /// It is time to ask clients whether they have read traced messages, or such a check has timed out.
+        /// A trace must ask clients whether they have read the traced messages, or the wait for their answers has timed
+        /// out.
         case receipts
     }
 
@@ -196,7 +197,8 @@ package final class Shard {
         counters[.subscriptionsRefused] += turn.refusals.ofSubscriptions
     }
 
-    /// Applies new roles. Sessions that may no longer read a topic stop following it and are notified.
+    /// Applies a new access policy. If a session may no longer read a topic, it stops receiving the topic's messages
+    /// and is notified.
     package func setAccess(_ policy: AccessPolicy, into effects: inout [ShardEffect]) {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
@@ -256,7 +258,7 @@ package final class Shard {
     /// Called when everything so far has been written to the sockets.
     package func sent(at now: Now) { counters.latencies.sent(at: now) }
 
-    /// Does everything that is due.
+    /// Handles all deadlines that are due at `now`.
     package func advance(to now: Now, into effects: inout [ShardEffect]) {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }

@@ -11,8 +11,8 @@ package struct ShardCounters: Equatable, Sendable {
         case pages
         /// How often a connection was too slow for the live stream.
         case congestions
-        /// Reported gaps. A gap counts once for a whole list of live receivers, and once for each receiver that is
-        /// notified individually.
+        /// Gaps that were reported to subscribers. A report to a topic's whole list of live receivers counts as one,
+        /// and so does a report to a single receiver.
         case gaps
         /// Subscriptions that were refused because their connection has too many.
         case subscriptionsRefused

@@ -41,37 +41,39 @@ package enum ShardEffect: Sendable {
     case fanOut(ListID, Sequenced)
     /// Reports a gap in the live stream to all receivers on a list.
     indirect case fanOutGap(ListID, TopicName, Gap)
-    /// Sends a cursor notice to all receivers on a list, so that their cursors skip the messages that are not
+    /// Sends a cursor notice to all receivers on a list. The notice moves their cursors past messages that were not
     /// delivered, such as duplicates.
     indirect case fanOutCursor(ListID, TopicName, Cursor)
-    /// Verifies a token outside the event loop. The answer is `verified`.
+    /// Verifies a token outside the event loop. Pass the result to the shard's method `verified`.
     indirect case verify(ConnectionID, RequestReference, token: String)
-    /// Reads from the log. The answer is `page`.
+    /// Reads from the log. Pass the result to the shard's method `page`.
     indirect case read(ReadID, TopicRead)
-    /// Collects the statistics of a topic. The answer is `described`.
+    /// Collects the statistics of a topic. Pass the result to the shard's method `described`.
     indirect case describe(ReadID, TopicDefinition)
-    /// Runs a query outside the event loop. The answer is `queried` for each chunk, and `queryRefused` after a failure.
-    /// The first chunk can be sent at once. Each later chunk must wait for `resumeQuery`.
+    /// Runs a query outside the event loop. Pass each chunk of the result to the shard's method `queried`, and a
+    /// failure to `queryRefused`. The first chunk can be passed at once. Each later chunk must wait for the effect
+    /// `resumeQuery`.
     indirect case query(QueryID, QueryTask)
     /// The connection has room for another chunk of a query.
     case resumeQuery(QueryID)
     /// Cancels a query. No answer is expected.
     case cancelQuery(QueryID)
-    /// Collects the status of the node and the cluster. The answer is `reported`.
+    /// Collects the status of the node and the cluster. Pass the result to the shard's method `reported`.
     case report(ReadID)
-    /// Tells the other nodes which topics to start or stop forwarding to this loop. The answer is `interestConfirmed`,
-    /// after every reachable member has confirmed.
+    /// Tells the other nodes which topics to start or stop forwarding to this loop. When every reachable member has
+    /// confirmed, call the shard's method `interestConfirmed`.
     indirect case interest(InterestID, added: [TopicFilter], removed: [TopicFilter])
     /// Announces who has joined, left, changed their state, or started or stopped typing on this loop. All loops of all
     /// nodes, including this one, then get a call to `presenceChanged`.
     case announce([PresenceChange])
-    /// Waits until every reachable member has processed all earlier announcements. The answer is `interestConfirmed`.
+    /// Waits until every reachable member has processed all earlier announcements. Then call the shard's method
+    /// `interestConfirmed`.
     case confirmAnnouncements(InterestID)
     /// Sends a message to an event loop of any node, including this one. The destination shard gets it through `route`.
     /// If the message cannot be delivered, `lost` is called on this shard.
     indirect case peerMessage(PeerMessage, to: NodeID, loop: Int)
-    /// Lists who is present in a topic. If there are more than `limit` members, only counts them. The answer is
-    /// `presenceListed`.
+    /// Lists who is present in a topic. If there are more than `limit` members, only counts them. Pass the result to
+    /// the shard's method `presenceListed`.
     indirect case presence(ReadID, TopicName, limit: Int)
     /// Stops reading the connection's socket, because the connection has exceeded its request rate.
     case hold(ConnectionID)
@@ -82,7 +84,7 @@ package enum ShardEffect: Sendable {
     /// Sends a ping with this number after all queued output. When the pong arrives, call `pingAnswered`. Server-sent
     /// event streams have no pings.
     case ping(ConnectionID, UInt64)
-    /// Measures how much output is queued for the client. The answer is `outputMeasured`.
+    /// Measures how much output is queued for the client. Pass the result to the shard's method `outputMeasured`.
     case measureOutput(ConnectionID)
     /// Closes a connection with a WebSocket close code and a reason.
     case close(ConnectionID, code: UInt16, reason: String)

@@ -10,10 +10,10 @@ package struct ShardSettings: Sendable {
     /// filters are checked for every message.
     package var selectorBytesPerConnection = 4_194_304
     /// The maximum number of cursor entries that the node keeps for one connection; default 100,000. Clients send these
-    /// entries in `since`. One message has room for about half of the default.
+    /// entries in `since`. About 50,000 of them fit in one message.
     ///
-    /// Normally, the first 128 entries of each cursor do not count. All entries count if the cursor belongs to a
-    /// wildcard subscription, and is for a topic that this loop might not know yet.
+    /// The first 128 entries of each cursor do not count. The exception is a cursor that a wildcard subscription keeps
+    /// for a topic that the event loop may not know yet: all of its entries count.
     package var pendingCursorEntriesPerConnection = 100_000
     /// The maximum number of pending requests per connection; default 10,000.
     package var pendingRequestsPerConnection = 10_000
@@ -30,7 +30,8 @@ package struct ShardSettings: Sendable {
     /// How many recent messages of a topic are kept in memory while a subscriber is catching up; default 256. They are
     /// needed because the log is behind the live stream.
     package var recentMessages = 256
-    /// The maximum size of the payloads of these recent messages, in bytes; default 256 KiB.
+    /// The maximum total payload size of the messages that are kept for catching up (see ``recentMessages``), in bytes;
+    /// default 256 KiB.
     package var recentBytes = 262_144
     /// The maximum number of messages in a reply to a history request; default 1,000.
     package var historyMessages = 1_000
@@ -45,10 +46,10 @@ package struct ShardSettings: Sendable {
     package var waitingQueryBytesPerConnection = 1 << 20
     /// The maximum number of topics in a reply to a list request; default 10,000.
     package var listedTopics = 10_000
-    /// The maximum number of topics in the cluster; default 1,000,000.
-    ///
-    /// The limit is 25% higher if the new topic's owner has few topics (less than 5% of the limit). It is also 25%
-    /// higher if an admin creates a topic by using it. No limit applies if an admin creates a topic explicitly.
+    /// The maximum number of topics in the cluster; default 1,000,000. There are three exceptions:
+    /// - If the new topic's owner has few topics (less than 5% of the limit), the limit is 25% higher.
+    /// - If an admin creates a topic on first use, for example by publishing to it, the limit is also 25% higher.
+    /// - If an admin creates a topic explicitly, no limit applies.
     package var topics = 1_000_000
     /// How many topic names a connection's list-topics requests may scan before they pause to let other connections
     /// run; default 10,000.
@@ -75,8 +76,8 @@ package struct ShardSettings: Sendable {
     package var listedMembersOfUsers = 10_000
     /// How often clients get the member count of a topic that exceeds ``listedMembers``; default once per second.
     package var presenceCountDelay: Duration = .seconds(1)
-    /// The maximum number of presence members, responders and group members that a loop announces; default 20,000.
-    /// Users who hold less than 5% of this limit may exceed it by 25%.
+    /// The maximum number of presence members, responders and group members on one event loop; default 20,000. When the
+    /// limit is reached, a reserve of another 25% remains for users who have less than 5% of the limit.
     package var presences = 20_000
     /// The maximum number of topics in which a connection can be present; default 1,000.
     package var presencesPerConnection = 1_000
@@ -127,10 +128,10 @@ package struct ShardSettings: Sendable {
     package var takeoverDelay: Duration = .seconds(1)
     /// The longest time by which the redistribution is postponed if nodes keep starting and stopping; default 5 s.
     package var takeoverTimeout: Duration = .seconds(5)
-    /// The takeover delay at startup, when this node must first discover its peers; default 5 s.
+    /// Replaces ``takeoverDelay`` when this node starts, because the node must first discover its peers; default 5 s.
     package var firstTakeover: Duration = .seconds(5)
-    /// A group's record is rewritten after this many other records in `$groups`, so that retention does not drop it;
-    /// default 10,000.
+    /// How many records can be added to `$groups` before an unchanged group's record is written again; default 10,000.
+    /// Without the new copy, retention would eventually drop the group's record.
     package var groupRefresh: UInt64 = 10_000
     /// How long a group without members is remembered; default 14 days.
     package var groupMemory: Duration = .seconds(14 * 86_400)
@@ -140,7 +141,8 @@ package struct ShardSettings: Sendable {
     /// The limit on groups with acknowledgements in the cluster; default 1,000. A user who is not an admin can create
     /// at most half of them.
     package var groups = 1_000
-    /// The maximum number of undelivered acknowledgements that are kept for resending to other nodes; default 10,000.
+    /// The maximum number of acknowledgements that are kept for a retry because they could not be sent to another node;
+    /// default 10,000.
     package var groupAcknowledgementRetries = 10_000
     /// The maximum number of groups with acknowledgements per topic; default 100. A user who may not manage the topic
     /// can have at most half of them.

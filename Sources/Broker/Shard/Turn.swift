@@ -12,8 +12,8 @@ package struct Turn {
 
     package init(at now: Now) { self.now = now }
 
-    /// Swaps the agenda and the effects between the shard and the turn. The shard calls this at the start of a turn,
-    /// and again at its end. Nothing is copied.
+    /// Swaps the agenda and the effects between the shard and this value, without copying them. The shard calls this
+    /// before it processes an input, and again afterwards.
     mutating func exchange(_ agenda: inout Agenda, _ effects: inout [ShardEffect]) {
         swap(&self.agenda, &agenda)
         swap(&self.effects, &effects)

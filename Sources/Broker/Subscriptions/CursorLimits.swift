@@ -11,12 +11,12 @@ extension Cursor {
 }
 
 extension [TopicName: Cursor] {
-    /// The number of topics plus the number of their partitions.
+    /// The number of topics plus the number of entries in their cursors.
     var entryCount: Int { values.reduce(count) { $0 + $1.entryCount } }
 }
 
 extension TopicRead {
-    /// How many entries of a history request's cursor count towards the limit.
+    /// How many entries of a history request's cursor count towards the connection's limit on cursor entries.
     var excessEntryCount: Int {
         if case .history(.cursor(let cursor)?, _, _) = mode { cursor.excessEntryCount } else { 0 }
     }
@@ -44,7 +44,8 @@ extension Command.Since {
         }
     }
 
-    /// How many cursor entries count towards the limit, for the topics that match a filter.
+    /// How many entries count towards the connection's limit on cursor entries. Only topics that match `filter` are
+    /// included.
     func excessEntryCount(in filter: TopicFilter) -> Int {
         if case .start(.cursor(let cursor)) = self { return cursor.excessEntryCount }
         return (cursors ?? [:]).reduce(0) { $0 + (filter.matches($1.key) ? $1.value.excessEntryCount : 0) }

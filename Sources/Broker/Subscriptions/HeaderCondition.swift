@@ -1,6 +1,6 @@
 import Model
 
-/// A condition on the headers of a message. Reserved headers count as missing.
+/// A condition on the headers of a message. The condition cannot see reserved headers, whose names start with a colon.
 package indirect enum HeaderCondition: Hashable, Sendable {
     /// The header exists, and its value passes the test.
     case header(String, Test)

@@ -17,7 +17,7 @@ package struct Interests {
     }
 
     private struct Announcement {
-        /// The filter to forward; nil if the announcement is not about a filter. See ``announce(for:_:)``.
+        /// The filter that the other nodes are asked to forward; nil for an announcement from ``announce(for:_:)``.
         let filter: TopicFilter?
         /// The subscriptions waiting for this announcement, oldest first.
         var waiting: [SubscribeTask.ID] = []
@@ -59,7 +59,7 @@ package struct Interests {
     /// Makes a subscription wait for an announcement.
     package mutating func wait(_ task: SubscribeTask.ID, for id: InterestID) { announcements[id]?.waiting.append(task) }
 
-    /// Creates an announcement for a single subscription to wait on. Used when a responder or group member joins.
+    /// Creates an announcement on which only one subscription waits. It is used when a responder or group member joins.
     package mutating func announce(for task: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let id = InterestID(rawValue: turn.nextNumber())
         announcements[id] = Announcement(filter: nil, waiting: [task])

@@ -26,8 +26,9 @@ extension Shard {
     /// - Returns: false if the subscription must go through the normal setup. A subscription that must be refused also
     ///   returns false, because the normal setup sends the refusal.
     func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
-        // A subscription with a grant needs the normal setup. Delivering the pending records below can end an earlier
-        // subscription to the topic. That would remove the grant, unless a stored task still needs it.
+        // A subscription with a grant (extra rights on the topic) needs the normal setup, which stores its task. The
+        // stored task keeps the grant alive. Without it, `deliverThroughHeads` could end an earlier subscription to the
+        // same topic, and the grant would be removed too.
         guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
             !topicWork.isBusy(with: task.connection)
         else { return false }
@@ -72,13 +73,13 @@ extension Shard {
         }
     }
 
-    /// The resolved start of a subscription in a topic, as a cursor and any gaps; nil if the subscription wants only
-    /// new messages.
+    /// Where a subscription starts in a topic, as a cursor and any gaps; nil if the subscription wants only new
+    /// messages.
     func page(of task: SubscribeTask, _ topic: TopicIndex) -> TopicPage? {
         let definition = topics[topic].definition
         guard let start = task.start(of: definition) else { return nil }
         if let page = task.resolvedPage(of: definition) { return page }
-        // No start was resolved for this topic, because it was created after the lookups began.
+        // The topic has no start position yet, because it was created after the log was asked for the start positions.
         guard case .cursor(let cursor) = start, definition.kind == .stream else { return TopicPage() }
         return TopicPage(cursor: cursor)
     }
@@ -193,8 +194,8 @@ extension Shard {
 
     /// Makes a session follow a topic that matches one of its wildcards.
     ///
-    /// A new topic is read from its beginning, or from the client's cursor in `since`. If the topic already existed and
-    /// the session has just gained read access, it gets only new messages.
+    /// The session reads a new topic from the beginning, or from the client's cursor in `since`. If the topic is not
+    /// new, the session has just gained read access, and it gets only future messages.
     ///
     /// - Parameter isNew: whether the topic was created just now.
     func joinByWildcard(

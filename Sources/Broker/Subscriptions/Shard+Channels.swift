@@ -3,7 +3,7 @@ import Model
 // The parts of subscribing that depend on ``ChannelOptions``.
 
 extension Shard {
-    /// The number of counted subscriptions of each occupied topic, on all nodes.
+    /// The number of counted subscriptions of each topic, across all nodes. Topics without any are left out.
     package var occupiedTopics: [TopicName: Int] { presence.subscriberCounts }
 
     /// Returns the reason why a member cannot have this identity; nil if it can.
@@ -14,7 +14,8 @@ extension Shard {
             "the member's info has \(identity.state.count) bytes; it may have at most \(settings.presenceStateBytes)")
     }
 
-    /// Removes a session's grant for a topic, unless the session has an active or pending subscription to that topic.
+    /// Removes the extra rights on a topic that a subscription gave to the session. Does nothing while the session
+    /// still has an active or pending subscription to that topic.
     func dropUnusedGrant(for filter: TopicFilter, _ sessionIndex: SessionIndex) {
         guard !sessions[sessionIndex].principal.grants.isEmpty, let name = filter.exact,
             sessions[sessionIndex].subscriptions[filter] == nil, sessions[sessionIndex].tasks[filter] == nil
@@ -69,7 +70,8 @@ extension Shard {
     }
 
     private func followFromBeginning(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
-        // Messages can reach this node before the creation of their topic.
+        // A new topic can already have messages, if they reached this node before the record that creates the topic.
+        // The session must then read them from the log.
         guard !topics[topic].delivered.isEmpty else { return follow(sessionIndex, topic, from: Cursor(), &turn) }
         let stage = TopicFeed.Stage.reading(TopicFeed.Reading(cursor: Cursor(), after: 0))
         let feed = TopicFeed(selectors: selectors(sessionIndex, topics[topic].name), stage: stage)

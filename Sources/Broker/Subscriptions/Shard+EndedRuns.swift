@@ -4,12 +4,13 @@ import Model
 // summary entry can replace the entries for all earlier runs (epochs) of a node. This is safe only when those runs are
 // fully replicated, so that no more of their messages can arrive.
 extension Shard {
-    /// Returns a cursor in the form in which it is sent to the client. If the client has read everything that a node
-    /// wrote before it last stopped, the cursor gets one summary entry for those partitions.
+    /// Returns a cursor in the form in which it is sent to the client.
     ///
-    /// The individual entries for those partitions are removed only if the client understands summary entries. Other
-    /// clients still need them, because they compare cursors entry by entry. A client shows that it understands summary
-    /// entries when it resumes with a cursor in which a summary entry replaces the individual entries.
+    /// If the client has read everything that a node wrote before its last stop, the cursor gets a summary entry. This
+    /// one entry marks all of the node's old partitions as completely read.
+    ///
+    /// Older clients do not understand summary entries, so by default the cursor also keeps the individual entries.
+    /// They are removed only if the client resumed with a cursor that has a summary entry in place of them.
     func summary(of startCursor: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
         var startCursor = startCursor
         let state = topics[topic]
@@ -36,7 +37,7 @@ extension Shard {
         }
     }
 
-    /// Whether this loop has delivered all messages that are covered by the summary entries of a cursor.
+    /// Whether this loop has delivered all messages that the cursor's summary entries mark as read.
     ///
     /// If this node is new or was offline, some of those messages may still arrive. They must then be filtered out,
     /// because the client has already seen them.

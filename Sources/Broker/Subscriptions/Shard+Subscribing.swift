@@ -265,11 +265,11 @@ extension Shard {
         subscriptions.awaitAnnouncements(of: id, &turn)
     }
 
-    /// Refuses a cursor that points past the end of this node's current partition. Otherwise, the client would silently
-    /// skip new messages until the partition reaches that offset.
+    /// Refuses a cursor that points past the end of the partition to which this node is writing. Otherwise, the client
+    /// would silently skip new messages until the partition reaches that offset.
     ///
-    /// Other partitions are not checked. In the partition of a live peer, the client may really be ahead of this node.
-    /// The partition of a node that has since stopped or restarted gets no new messages, so the client cannot skip any.
+    /// Other partitions are not checked. If a peer is writing to the partition, the client may really be ahead of this
+    /// node. If nobody writes to the partition any more, there are no new messages to skip.
     private func refusal(of start: ReadStart?, _ topic: TopicIndex, own: Origin) -> Refusal? {
         guard case .cursor(let cursor) = start else { return nil }
         let state = topics[topic]
@@ -280,8 +280,8 @@ extension Shard {
                 + "offset is \(state.delivered[partition]): subscribe without \"since\", or from the beginning")
     }
 
-    /// Marks offsets as delivered although no loop will deliver their messages. These messages were published to a
-    /// memory topic before the other nodes began to forward it to this node.
+    /// Advances the topic's delivered offsets past messages that this node will never receive. These messages were
+    /// published to a memory topic before the other nodes began to forward the topic to this node.
     private func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
         let generation = topics[topic].definition.generation
         for (partition, offset) in heads.offsets where partition.generation == generation {

@@ -1,7 +1,7 @@
 import Model
 
-// A request can affect many topics. The event loop processes ``ShardSettings/topicsPerTurn`` of them in one iteration
-// (a turn), and serves its sockets before it continues with the rest. See ``TopicWork``.
+// A request can affect many topics. In one iteration, the event loop processes at most ``ShardSettings/topicsPerTurn``
+// topics. It then serves its sockets before it continues. See ``TopicWork``.
 
 extension Shard {
     /// Runs a session's job immediately if possible. The job is queued if the session has earlier jobs, or if this
@@ -98,7 +98,7 @@ extension Shard {
             guard findStarts(id, in: [name], sessionIndex, &turn) != nil else { return nil }
             return subscriptions[task: id]?.unresolved.isEmpty == true ? .activate(id) : nil
         }
-        // A wildcard that starts with new messages needs nothing from the log.
+        // A wildcard subscription that wants only new messages needs nothing from the log.
         guard task.since != nil || task.snapshot == true else { return .activate(id) }
         let portion = topics.names.matching(task.filter, after: last, limit: topicWork.left)
         topicWork.spend(portion.count)
@@ -131,8 +131,8 @@ extension Shard {
         _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) -> TopicWork.Job? {
         let connection = sessions[sessionIndex].connection
-        // Copy only the task. A second reference to the whole activation would force a copy of its topic list when that
-        // list changes.
+        // Copy only the task out of the activation. Holding the whole activation here would make Swift copy its list of
+        // topics at the next change (copy-on-write).
         guard let task = topicWork[activationOf: connection]?.task else { return nil }
         if topicWork[activationOf: connection]!.isGathering {
             let portion = topics.names.matching(

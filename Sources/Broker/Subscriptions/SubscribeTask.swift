@@ -1,6 +1,6 @@
 import Model
 
-/// One filter of a subscribe command that is being set up.
+/// A subscription that is being set up. A subscribe command creates one task for each of its filters.
 package struct SubscribeTask {
     package typealias ID = UInt64
 
@@ -53,8 +53,8 @@ package struct SubscribeTask {
         isSnapshot(topic) ? .beginning : start(of: topic.name)
     }
 
-    /// The start that the client asked for in a topic. If the client sent cursors but none for this topic, the topic
-    /// starts at its beginning, or at the time given in `.recent`.
+    /// The start position that the client asked for in a topic. If the client sent cursors only for other topics,
+    /// reading starts at the oldest message. With `.recent`, it starts at the given time instead.
     func start(of topic: TopicName) -> ReadStart? {
         switch since {
         case nil: nil

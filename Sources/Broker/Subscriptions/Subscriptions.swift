@@ -1,10 +1,10 @@
 import Model
 
-/// The subscriptions of one event loop, from the request until they end.
+/// The subscriptions of one event loop, from the subscribe request until they end.
 ///
-/// A subscription is a ``SubscribeTask`` until it is live. Then it is stored in its session. In both stages, it counts
-/// towards the session's limits on selectors and cursor entries, and it may need other nodes to forward the messages of
-/// memory topics (``Interests``).
+/// While a subscription is being set up, it is a ``SubscribeTask``. Once it is live, it is stored in its session. In
+/// both stages, it counts towards the session's limits on selectors and cursor entries. In both stages, it may also
+/// need other nodes to forward the messages of memory topics (``Interests``).
 package struct Subscriptions {
     /// The number of live subscriptions.
     package private(set) var count = 0
@@ -48,7 +48,8 @@ package struct Subscriptions {
         return nil
     }
 
-    /// Removes and returns a live subscription. If it holds an interest, the caller must release it.
+    /// Removes and returns a live subscription. If other nodes forward messages for the subscription (`holdsInterest`),
+    /// the caller must release that interest.
     mutating func remove(
         _ filter: TopicFilter, of sessionIndex: SessionIndex, _ sessions: inout Sessions
     ) -> Session.Subscription? {
@@ -103,7 +104,7 @@ package struct Subscriptions {
         if let interest = task.interest { interests.wait(id, for: interest) }
     }
 
-    /// Removes the task of a subscription that becomes live. The subscription keeps its interest.
+    /// Removes the task of a subscription that becomes live. Other nodes keep forwarding messages for the subscription.
     @discardableResult
     mutating func removeTask(_ id: SubscribeTask.ID, _ sessions: inout Sessions, _ turn: inout Turn) -> SubscribeTask? {
         guard let task = tasks.removeValue(forKey: id) else { return nil }
@@ -121,7 +122,8 @@ package struct Subscriptions {
         return task
     }
 
-    /// Removes the task of a subscription that will not become live, and releases its interest.
+    /// Removes the task of a subscription that will not become live. Also withdraws the task's request that other nodes
+    /// forward messages.
     @discardableResult
     mutating func cancelTask(_ id: SubscribeTask.ID, _ sessions: inout Sessions, _ turn: inout Turn) -> SubscribeTask? {
         guard let task = removeTask(id, &sessions, &turn) else { return nil }

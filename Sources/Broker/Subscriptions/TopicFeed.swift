@@ -3,7 +3,7 @@ import Model
 /// The state of one connection in one topic. If several subscriptions of the connection match the topic, they share
 /// this state.
 struct TopicFeed {
-    /// A message is delivered if any selector accepts it; nil for all messages.
+    /// The message filters. A message is delivered if any of them accepts it. If nil, all messages are delivered.
     var selectors: [Selector]?
     var stage: Stage
     /// The offsets of messages that were filtered out. The client has not been told about them yet.
@@ -15,8 +15,8 @@ struct TopicFeed {
     enum Stage {
         /// From the live stream, through the topic's list of receivers.
         case listed
-        /// From the live stream, with each message checked individually. Messages in `seen`, or up to the local
-        /// sequence number `after`, were already delivered.
+        /// From the live stream, but the shard checks each message individually. It skips the messages that the client
+        /// already has: those that the cursor `seen` covers, and those up to the local sequence number `after`.
         case selective(seen: Cursor, after: UInt64)
         /// From the log.
         indirect case reading(Reading)

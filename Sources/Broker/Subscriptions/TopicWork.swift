@@ -10,8 +10,8 @@ struct TopicWork {
     static let pause: Duration = .microseconds(50)
 
     enum Job {
-        /// Finds the start positions of a subscription in its topics. For a wildcard, continues after the topic
-        /// `after`.
+        /// Finds the start positions of a subscription in its topics. For a wildcard, `after` is the last topic that
+        /// the job has already processed.
         case start(SubscribeTask.ID, after: TopicName? = nil)
         /// Makes a subscription live.
         case activate(SubscribeTask.ID)
@@ -32,7 +32,7 @@ struct TopicWork {
 
     /// Where to find the topics that matched the ended subscriptions.
     enum LeftTopics {
-        /// The topics that match a filter, after this name.
+        /// The topics that match a filter and whose names sort after `after`.
         case matching(TopicFilter, after: TopicName?)
         /// The topics that the session follows and that match these filters.
         case among(ArraySlice<TopicIndex>, FilterTree<Void>)

@@ -18,7 +18,7 @@ struct WildcardActivation {
     /// The gathered topics, excluding those that the session has since stopped following. Empty after the reply was
     /// sent.
     private var gathered: Set<TopicIndex> = []
-    /// For how many topics the messages have been released; nil until the reply is sent.
+    /// The number of topics whose held-back messages have been released; nil until the reply is sent.
     private(set) var released: Int?
 
     init(_ task: SubscribeTask, presenceBefore: Command.PresenceOptions) {

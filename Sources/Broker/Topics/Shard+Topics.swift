@@ -23,8 +23,10 @@ extension Shard {
         auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
     }
 
-    /// Finds a topic, or creates it on first use. Creation needs a protocol's `defaults`, or a matching rule that
-    /// allows it. The session must also be permitted to create the topic and to perform `action`.
+    /// Finds a topic, or creates it on first use.
+    ///
+    /// The topic is created only if the caller passes `defaults`, or if a matching topic rule allows creation on first
+    /// use. The session must also have permission to create the topic and to perform `action`.
     ///
     /// - Throws: a refusal if the topic does not exist and was not created.
     func findOrCreate(
@@ -38,8 +40,8 @@ extension Shard {
             access.refusal(of: .create, on: name, nil, for: principal) == nil,
             access.refusal(of: action, on: name, nil, for: principal) == nil
         else { throw access.refusalOfMissing(name, action, for: principal) }
-        // A client with delegated rights can invent any number of topic names, so it may fill only half of the topic
-        // limit. The other half is reserved for other clients.
+        // A client with delegated rights is checked only by its protocol, and can invent any number of topic names.
+        // Such clients may therefore fill only half of the topic limit. The other half is reserved for other clients.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         let owner = rule?.owner ?? defaults?.owner ?? principal.user
         let limit = settings.topics / (isDelegated ? 2 : 1)

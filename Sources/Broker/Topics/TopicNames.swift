@@ -69,8 +69,9 @@ struct TopicNames {
                 return false
             }
         }
-        // For the filter "a/#", start the search at a string that sorts just before "a/". Starting at "a/" itself is
-        // not safe. Swift can sort a name before its own prefix if the two use different code points for the same text.
+        // For the filter "a/#", start the search at a string that sorts just before "a/". Starting at "a/" itself could
+        // miss names: Unicode can encode the same text in several ways, and Swift may then sort a name before its
+        // prefix.
         let first = parent.map { $0.text + ".\u{10FFFF}" } ?? ""
         let end = parent.map { $0.text + "0" }  // "0" is what follows "/"
         var lookedAt = last

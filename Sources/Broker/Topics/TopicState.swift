@@ -15,8 +15,8 @@ struct TopicState {
     var retainedSequence: UInt64 = 0
     /// The last offset of each partition that this loop has delivered.
     var delivered: Heads
-    /// Whether some messages are visible to only some of the topic's readers. This is true for tables with rows that
-    /// have restricted readers, and for reports about schedules.
+    /// Whether read access must be checked for each message. This is true for reports about schedules, and for tables
+    /// in which some rows are visible only to certain readers.
     var isRestricted: Bool
     /// Whether messages are delivered with their numbers. See ``NumberedHistory``.
     var isNumbered = false
@@ -39,8 +39,8 @@ struct TopicState {
         isRestricted = definition.name.text == ScheduleReport.topic
     }
 
-    /// Whether this loop has delivered every message up to `cursor`. Partitions that a summary entry of the cursor
-    /// covers are ignored.
+    /// Whether this loop has delivered every message up to `cursor`. The check ignores partitions that the cursor marks
+    /// as completely read with a summary entry.
     func covers(_ cursor: Cursor) -> Bool {
         cursor.offsets.allSatisfy { $0.value <= delivered[$0.key] || cursor.isComplete($0.key) }
     }
@@ -65,7 +65,8 @@ extension TopicState {
         }
     }
 
-    /// Allocates the audience for a change, and frees it if the change leaves it empty.
+    /// Use this property to change the audience. It allocates the storage if needed, and frees it if the audience is
+    /// empty afterwards.
     private var editedAudience: Audience {
         get { audience?.value ?? Audience() }
         _modify {

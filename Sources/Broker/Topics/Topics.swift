@@ -86,7 +86,7 @@ package struct Topics {
         freeIndexes.append(topic)
     }
 
-    /// Replaces the definition of a topic within its generation.
+    /// Replaces the definition of a topic. The generation stays the same.
     mutating func redefine(_ topic: TopicIndex, as definition: TopicDefinition) {
         addToCount(of: self[topic].definition.owner, -1)
         addToCount(of: definition.owner, 1)
