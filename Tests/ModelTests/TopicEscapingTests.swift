@@ -28,4 +28,17 @@ struct TopicEscapingTests {
             try #require(topic.isShortened || Array(topic.unescaped.utf8) == bytes, "seed \(seed): \(name)")
         }
     }
+
+    /// Topics are stored under these names, so the names must never change.
+    @Test(
+        "cuts a long name between code points, and ends it with a hash",
+        arguments: [
+            ("x", 1_024, "xxxx%~SavWW79_fkDHBVCT7S4_118v", 255), (",", 256, "%2C%%~BuqvVWcv60JY__XPxoTMXeGy", 255),
+            ("\u{301}\u{316}", 255, "%96%%~V0qGoyKg4duaEpgO4Kkex7xD", 255),
+            ("e\u{301}/", 250, "%CC%%~Sq7P0jQfdn6pVV4ZvvZYh66j", 255), ("😀", 70, "😀%~ZGHSj7Sg1MtJcJFH-REygJtf", 254),
+        ])
+    func longNames(part: String, count: Int, end: String, length: Int) throws {
+        let topic = try TopicName(escaping: String(repeating: part, count: count))
+        #expect(topic.text.hasSuffix(end) && topic.text.utf8.count == length && topic.isShortened)
+    }
 }

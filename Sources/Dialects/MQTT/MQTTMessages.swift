@@ -16,9 +16,13 @@ enum MQTTHeader {
 
 extension Command.Publish {
     /// Translates a client's message or will.
-    init(_ packet: MQTTPacket.Publish, _ settings: MQTTSettings) throws(Refusal) {
+    ///
+    /// - Parameter topic: the topic that the packet's name translates to, if the caller knows it already.
+    init(_ packet: MQTTPacket.Publish, to topic: TopicName? = nil, _ settings: MQTTSettings) throws(Refusal) {
         let name: TopicName
-        do { name = try TopicName(escaping: packet.topic) } catch { throw .invalidMessage(error.description) }
+        do { name = if let topic { topic } else { try TopicName(escaping: packet.topic) } } catch {
+            throw .invalidMessage(error.description)
+        }
         guard !name.isSystem else { throw .permissionDenied(action: AccessAction.write.rawValue, topic: name.text) }
         self.init(
             topic: name, payload: packet.payload, acknowledgement: packet.qos == .atMostOnce ? .none : .replicated,

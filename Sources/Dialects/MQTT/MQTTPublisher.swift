@@ -19,7 +19,8 @@ struct MQTTPublisher {
     private static let heldByteLimit = 1 << 20
 
     private let settings: MQTTSettings
-    private var aliases: [UInt32: String] = [:]
+    /// The name behind each alias, and its topic. The topic is stored because escaping a long name is expensive.
+    private var aliases: [UInt32: (name: String, topic: TopicName?)] = [:]
     private var exchanges: MQTTExchanges
     /// The progress of saving the state of the QoS 2 messages. It is nil if the session is not persistent, because only
     /// persistent sessions save this state.
@@ -64,7 +65,7 @@ struct MQTTPublisher {
 
     mutating func publish(_ packet: MQTTPacket.Publish, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         var packet = packet
-        packet.topic = try resolveAlias(of: packet)
+        let topic = try resolveAlias(in: &packet)
         let number = packet.qos == .atMostOnce ? nil : firstNumber &+ UInt32(answers.count)
         var messageID: String?
         if packet.qos == .exactlyOnce {
@@ -78,7 +79,7 @@ struct MQTTPublisher {
             answers.append(Answer(kind: .puback, id: packet.id))
         }
         var command: Command.Publish
-        do { command = try Command.Publish(packet, settings) } catch {
+        do { command = try Command.Publish(packet, to: topic, settings) } catch {
             if let number { try answer(number, refusal: error, isExplained: turn.encoder.wantsReasons == true, &turn) }
             return
         }
@@ -171,16 +172,18 @@ struct MQTTPublisher {
         }
     }
 
-    /// Returns the packet's topic name (§3.3.2.3.4).
-    private mutating func resolveAlias(of packet: MQTTPacket.Publish) throws(MQTTFailure) -> String {
-        guard let alias = packet.properties.number(.topicAlias) else { return packet.topic }
+    /// Stores the packet's alias, or fills in the name that the alias stands for (§3.3.2.3.4). Returns the topic of that
+    /// name; nil if the packet has no alias.
+    private mutating func resolveAlias(in packet: inout MQTTPacket.Publish) throws(MQTTFailure) -> TopicName? {
+        guard let alias = packet.properties.number(.topicAlias) else { return nil }
         guard (1...Self.aliasMaximum).contains(alias), packet.topic.utf8.count <= Self.aliasedNameLimit else {
             throw MQTTFailure(
                 .invalidTopicAlias,
                 "a topic alias must be 1 to \(Self.aliasMaximum), for a name of at most \(Self.aliasedNameLimit) bytes")
         }
-        if !packet.topic.isEmpty { aliases[alias] = packet.topic }
-        guard let name = aliases[alias] else { throw .violation("topic alias \(alias) needs a topic name first") }
-        return name
+        if !packet.topic.isEmpty { aliases[alias] = (packet.topic, try? TopicName(escaping: packet.topic)) }
+        guard let known = aliases[alias] else { throw .violation("topic alias \(alias) needs a topic name first") }
+        packet.topic = known.name
+        return known.topic
     }
 }

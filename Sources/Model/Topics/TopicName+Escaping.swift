@@ -13,22 +13,31 @@ extension TopicName {
             try self.init(name)
             return
         }
-        // Escape only the start of a long name. Escaping never shortens text, so the rest would be cut off anyway.
-        let start = String(String.UnicodeScalarView(name.unicodeScalars.prefix(Self.maximumLength + 1)))
-        var text = start.topicLevels.map { Self.escape(level: String($0)) }.joined(separator: "/")
-        if text.utf8.count > Self.maximumLength {
-            let suffix = "%~" + base64URLEncode(Array(sha256(Array(name.utf8)).prefix(18)))
-            while text.utf8.count + Self.hashSuffixLength > Self.maximumLength { text.unicodeScalars.removeLast() }
-            text += suffix
+        let whole = Array(name.utf8)
+        // Escape only the first 256 code points. Escaping never shortens text, so the rest would be cut off anyway.
+        let starts = whole.indices.lazy.filter { !UTF8.isContinuation(whole[$0]) }
+        var rest = whole[..<(starts.dropFirst(Self.maximumLength + 1).first ?? whole.count)]
+        var escaped: [UInt8] = []
+        escaped.reserveCapacity(Self.maximumLength + 4)
+        while !rest.isEmpty, escaped.count <= Self.maximumLength {
+            let level = rest[..<(rest.firstIndex(of: UInt8(ascii: "/")) ?? rest.endIndex)]
+            Self.escape(level: level, into: &escaped)
+            rest = rest[level.endIndex...]
+            if let separator = rest.popFirst() { escaped.append(separator) }
         }
-        try self.init(text)
+        if escaped.count > Self.maximumLength {
+            var end = Self.maximumLength - Self.hashSuffixLength
+            while UTF8.isContinuation(escaped[end]) { end -= 1 }
+            escaped.replaceSubrange(end..., with: ("%~" + base64URLEncode(Array(sha256(whole).prefix(18)))).utf8)
+        }
+        try self.init(String(decoding: escaped, as: UTF8.self))
     }
 
     /// The original name that was passed to ``init(escaping:)``. It cannot be restored if ``isShortened`` is true.
     package var unescaped: String {
         guard text.utf8.contains(UInt8(ascii: "%")) else { return text }
         var bytes: [UInt8] = []
-        var rest = text.utf8[...]
+        var rest = Array(text.utf8)[...]
         while let byte = rest.popFirst() {
             if byte == UInt8(ascii: "%"), let escaped = Self.escapedByte(startOf: rest) {
                 bytes.append(escaped)
@@ -62,33 +71,44 @@ extension TopicName {
     }
 
     /// Decodes the two hexadecimal digits after a percent sign. Returns nil if escaping never produces these digits.
-    private static func escapedByte(startOf text: Substring.UTF8View) -> UInt8? {
-        let digits = text.prefix(2).compactMap(hexadecimalDigits.firstIndex)
-        guard digits.count == 2 else { return nil }
-        let byte = UInt8(digits[0] << 4 | digits[1])
+    private static func escapedByte(startOf text: ArraySlice<UInt8>) -> UInt8? {
+        guard text.count >= 2, let high = hexadecimalDigits.firstIndex(of: text[text.startIndex]),
+            let low = hexadecimalDigits.firstIndex(of: text[text.startIndex + 1])
+        else { return nil }
+        let byte = UInt8(high << 4 | low)
         return mayBeEscaped(byte) ? byte : nil
     }
 
-    private static func escape(level: String) -> String {
-        var composed: [UInt8] = []
-        level._withNFCCodeUnits { composed.append($0) }
-        let isComposed = composed.elementsEqual(level.utf8)
-        var bytes: [UInt8] = []
-        var rest = level.utf8[...]
-        for scalar in level.unicodeScalars {
-            rest = rest.dropFirst(scalar.utf8.count)
-            let isEscaped =
-                switch scalar.value {
-                // A percent sign stays as it is unless it could be mistaken for an escape.
-                case 0x25: escapedByte(startOf: rest) != nil || rest.first == UInt8(ascii: "~")
-                case ...0x9F: mayBeEscaped(UInt8(scalar.value))
-                default: !isComposed
-                }
-            for byte in scalar.utf8 {
-                let (high, low) = (hexadecimalDigits[Int(byte >> 4)], hexadecimalDigits[Int(byte & 15)])
-                bytes += isEscaped ? [UInt8(ascii: "%"), high, low] : [byte]
+    /// Appends an escaped level. Stops early when `escaped` is too long for a topic name.
+    private static func escape(level: ArraySlice<UInt8>, into escaped: inout [UInt8]) {
+        let escapesNonASCII = level.contains { $0 >= 0x80 } && !isComposed(level)
+        var isEscaped = false
+        for index in level.indices where escaped.count <= maximumLength {
+            let (byte, rest) = (level[index], level[(index + 1)...])
+            switch byte {
+            // A percent sign stays as it is unless it could be mistaken for an escape.
+            case UInt8(ascii: "%"): isEscaped = escapedByte(startOf: rest) != nil || rest.first == UInt8(ascii: "~")
+            case ..<0x80: isEscaped = mayBeEscaped(byte)
+            // A continuation byte is treated like the first byte of its code point.
+            case ..<0xC0: break
+            // The control characters U+0080 to U+009F are encoded as C2 80 to C2 9F.
+            default: isEscaped = escapesNonASCII || byte == 0xC2 && level[index + 1] <= 0x9F
+            }
+            if isEscaped {
+                escaped.append(UInt8(ascii: "%"))
+                escaped.append(hexadecimalDigits[Int(byte >> 4)])
+                escaped.append(hexadecimalDigits[Int(byte & 15)])
+            } else {
+                escaped.append(byte)
             }
         }
-        return String(decoding: bytes, as: UTF8.self)
+    }
+
+    /// Whether text is in Unicode Normalization Form C.
+    private static func isComposed(_ text: ArraySlice<UInt8>) -> Bool {
+        var composed: [UInt8] = []
+        composed.reserveCapacity(text.count)
+        String(decoding: text, as: UTF8.self)._withNFCCodeUnits { composed.append($0) }
+        return composed[...] == text
     }
 }
