@@ -19,4 +19,14 @@ struct TopicNameTests {
         #expect(longest.deadLetters?.text.utf8.count == TopicName.maximumLength)
         #expect(try TopicName(longest.text + "x").deadLetters == nil)
     }
+
+    @Test("is the same key in every Unicode spelling, also when it comes from a filter")
+    func spellings() throws {
+        let texts = ["K/é", "\u{212A}/é", "K/e\u{301}"]
+        let names = try texts.map { try TopicName($0) } + texts.compactMap { try TopicFilter($0).exact }
+        #expect(names.count == 6 && Set(names).count == 1)
+        let filters = try texts.map { try TopicFilter($0) } + names.map { TopicFilter($0) }
+        let wildcards = try texts.map { try TopicFilter($0 + "/#") }
+        #expect(Set(filters).count == 1 && Set(wildcards).count == 1)
+    }
 }

@@ -2,20 +2,23 @@
 /// `#`.
 package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let text: String
+    /// The hash of `text`, computed once. Swift normalizes a string each time it hashes it. For a name full of
+    /// combining marks this takes 30 µs, and a single subscription needs dozens of lookups.
+    fileprivate let textHash: UInt32
 
     /// The maximum length of a name, in bytes of UTF-8.
     package static let maximumLength = 255
 
     package init(_ text: String) throws(TopicNameError) {
-        guard let error = TopicNameError.first(in: text, allowing: "") else {
-            self.text = text
-            return
-        }
-        throw error
+        if let error = TopicNameError.first(in: text, allowing: "") { throw error }
+        self.init(checked: text)
     }
 
     /// Creates a name from text that is already validated.
-    fileprivate init(checked text: String) { self.text = text }
+    fileprivate init(checked text: String, hash: UInt32? = nil) {
+        self.text = text
+        textHash = hash ?? UInt32(truncatingIfNeeded: text.hashValue)
+    }
 
     /// Whether this is a system topic: its first level starts with `$`.
     package var isSystem: Bool { text.utf8.first == UInt8(ascii: "$") }
@@ -49,6 +52,12 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     package static let consumers = TopicName(checked: "$consumers")
 
     package var description: String { text }
+
+    package static func == (left: TopicName, right: TopicName) -> Bool {
+        left.textHash == right.textHash && left.text == right.text
+    }
+
+    package func hash(into hasher: inout Hasher) { hasher.combine(textHash) }
 
     package static func < (left: TopicName, right: TopicName) -> Bool { left.text < right.text }
 }
@@ -104,6 +113,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     package let text: String
     /// The filter's levels; empty if the filter has no wildcard.
     let levels: [Substring]
+    /// The hash of `text`, computed once, as in ``TopicName``.
+    private let textHash: UInt32
 
     package init(_ text: String) throws(TopicNameError) {
         if let error = TopicNameError.first(in: text, allowing: "+#") { throw error }
@@ -117,14 +128,16 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
         }
         self.text = text
         self.levels = hasWildcard ? levels : []
+        textHash = UInt32(truncatingIfNeeded: text.hashValue)
     }
 
     /// The topic name, if the filter has no wildcard.
-    package var exact: TopicName? { levels.isEmpty ? TopicName(checked: text) : nil }
+    package var exact: TopicName? { levels.isEmpty ? TopicName(checked: text, hash: textHash) : nil }
 
     package init(_ name: TopicName) {
         text = name.text
         levels = []
+        textHash = name.textHash
     }
 
     /// The levels before the first wildcard, for example `a/b` for the filter `a/b/+/c`. The value is nil if the filter
@@ -141,7 +154,7 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     }()
 
     package func matches(_ name: TopicName) -> Bool {
-        if levels.isEmpty { return text == name.text }
+        if levels.isEmpty { return exact == name }
         if name.isSystem, levels[0] == "+" || levels[0] == "#" { return false }
         var rest = name.text.utf8[...]
         var isEnded = false
@@ -159,9 +172,11 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
 
     package var description: String { text }
 
-    package static func == (left: TopicFilter, right: TopicFilter) -> Bool { left.text == right.text }
+    package static func == (left: TopicFilter, right: TopicFilter) -> Bool {
+        left.textHash == right.textHash && left.text == right.text
+    }
 
-    package func hash(into hasher: inout Hasher) { hasher.combine(text) }
+    package func hash(into hasher: inout Hasher) { hasher.combine(textHash) }
 
     package static func < (left: TopicFilter, right: TopicFilter) -> Bool { left.text < right.text }
 }
