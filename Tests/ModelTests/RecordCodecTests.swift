@@ -119,4 +119,11 @@ struct RecordCodecTests {
             _ = try Record.decode(from: &reader)
         }
     }
+
+    @Test("compares the names of headers as bytes")
+    func headerNames() {
+        let header = MessageHeader(name: "é", value: [1])
+        #expect(header.isNamed("é") && !header.isNamed("e\u{301}") && !header.isNamed("è"))
+        #expect(header == MessageHeader(name: "é", value: [1]) && header != MessageHeader(name: "e\u{301}", value: [1]))
+    }
 }

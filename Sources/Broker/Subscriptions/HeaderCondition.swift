@@ -28,7 +28,7 @@ package indirect enum HeaderCondition: Hashable, Sendable {
         case .any(let conditions): return conditions.contains { $0.matches(message) }
         case .not(let condition): return !condition.matches(message)
         case .header(let name, let test):
-            guard let value = message.headers.first(where: { $0.name == name && !$0.isReserved })?.value else {
+            guard let value = message.headers.first(where: { $0.isNamed(name) && !$0.isReserved })?.value else {
                 return false
             }
             guard value.count <= Self.valueLimit else { return test == .exists }

@@ -21,6 +21,17 @@ package struct MessageHeader: Equatable, Sendable {
     /// Whether the name starts with a colon. A protocol sets such headers for its own use. Clients cannot set them, and
     /// other protocols do not show them.
     package var isReserved: Bool { name.utf8.first == UInt8(ascii: ":") }
+
+    /// Whether the header has this name. Names are compared as bytes: comparing them as Unicode text is slow if they
+    /// contain many combining marks.
+    package func isNamed(_ other: String) -> Bool {
+        var (name, other) = (name, other)
+        return name.withUTF8 { bytes in other.withUTF8 { bytes.count == $0.count && bytes.elementsEqual($0) } }
+    }
+
+    package static func == (left: MessageHeader, right: MessageHeader) -> Bool {
+        left.isNamed(right.name) && left.value == right.value
+    }
 }
 
 /// The fields that a plain JSON message does not need. They are a separate object to keep plain messages small.

@@ -106,7 +106,7 @@ package final class Message: Sendable, Equatable {
     package var headers: [MessageHeader] { metadata?.headers ?? [] }
 
     /// The value of the first header with this name; nil if there is none.
-    package func header(_ name: String) -> [UInt8]? { metadata?.headers.first { $0.name == name }?.value }
+    package func header(_ name: String) -> [UInt8]? { metadata?.headers.first { $0.isNamed(name) }?.value }
 
     /// The id of a session that does not receive the message; nil if all subscribers receive it.
     package var excludedSession: String? { metadata?.excludedSession }
