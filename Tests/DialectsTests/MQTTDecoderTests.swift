@@ -50,4 +50,16 @@ struct MQTTDecoderTests {
             }
         }
     }
+
+    @Test("refuses a string with more than 128 combining marks in a row", arguments: [(128, true), (129, false)])
+    func combiningMarks(count: Int, isAccepted: Bool) throws {
+        var decoder = MQTTDecoder(packetLimit: 1_000)
+        decoder.append(Self.connect.split(separator: " ").compactMap { UInt8($0, radix: 16) })
+        _ = try decoder.next()
+        let name = Array(("a" + String(repeating: "\u{301}", count: count)).utf8)
+        let body: [UInt8] = [UInt8(name.count >> 8), UInt8(name.count & 0xFF)] + name + [0]
+        decoder.append([0x30, UInt8(body.count & 0x7F) | 0x80, UInt8(body.count >> 7)] + body)
+        let packet = try? decoder.next()
+        #expect((packet != nil) == isAccepted)
+    }
 }

@@ -1,3 +1,5 @@
+import JSON
+
 /// Reads the data types of MQTT (§1.5) from the body of a packet.
 struct MQTTFieldReader {
     private(set) var rest: ArraySlice<UInt8>
@@ -35,7 +37,8 @@ struct MQTTFieldReader {
 
     mutating func string() throws(MQTTFailure) -> String {
         guard let text = String(mqtt: try bytes(Int(try u16()))) else {
-            throw .malformed("a string must be UTF-8 without control characters or noncharacters")
+            throw .malformed(
+                "a string must be UTF-8 without control characters, noncharacters or over 128 combining marks in a row")
         }
         return text
     }
@@ -48,13 +51,18 @@ struct MQTTFieldReader {
 extension String {
     /// Decodes a string. Returns nil for a string that MQTT clients may treat as malformed (§1.5.4). A subscriber that
     /// receives such a string may disconnect, so a publisher could use it to disconnect others.
+    ///
+    /// Also returns nil if the string has a very long run of combining marks, because Swift compares such strings in
+    /// quadratic time (see `streamSafe`).
     init?(mqtt bytes: some Collection<UInt8>) {
         guard bytes.count <= UInt16.max else { return nil }
         if bytes.allSatisfy({ $0 >= 0x20 && $0 < 0x7F }) {
             self.init(decoding: bytes, as: UTF8.self)
             return
         }
-        guard let text = String(validating: bytes, as: UTF8.self) else { return nil }
+        guard let text = String(validating: bytes, as: UTF8.self), text.streamSafe.utf8.count == bytes.count else {
+            return nil
+        }
         for scalar in text.unicodeScalars {
             if scalar.properties.generalCategory == .control || scalar.properties.isNoncharacterCodePoint { return nil }
         }
