@@ -172,8 +172,8 @@ struct MQTTPublisher {
         }
     }
 
-    /// Stores the packet's alias, or fills in the name that the alias stands for (§3.3.2.3.4). Returns the topic of that
-    /// name; nil if the packet has no alias.
+    /// Stores the packet's alias, or fills in the name that the alias stands for (§3.3.2.3.4). Returns the topic of
+    /// that name; nil if the packet has no alias.
     private mutating func resolveAlias(in packet: inout MQTTPacket.Publish) throws(MQTTFailure) -> TopicName? {
         guard let alias = packet.properties.number(.topicAlias) else { return nil }
         guard (1...Self.aliasMaximum).contains(alias), packet.topic.utf8.count <= Self.aliasedNameLimit else {

@@ -84,8 +84,8 @@ package struct TopicEntry: Equatable, Sendable {
     /// Whether all known generations are deleted.
     var isDeleted: Bool { live == nil && generations.isEmpty }
 
-    /// The changes that recreate this entry, each with its original stamp. A snapshot of the registry contains these
-    /// changes.
+    /// The changes that recreate this entry, with their original stamps. A deletion gets a placeholder stamp instead. A
+    /// snapshot of the registry contains these changes.
     package var snapshotChanges: [(change: TopicChange, stamp: Stamp)] {
         var changes: [(change: TopicChange, stamp: Stamp)] = []
         if ended > 0 {
