@@ -1,11 +1,12 @@
 """Runs the `roost` command against a node, and checks its output and exit codes."""
 
 import json
+import socket
 import subprocess
 
 import pytest
 
-from cluster import BINARY, LIMIT, eventually
+from cluster import BINARY, LIMIT, Node, eventually
 from tokens import auth_flags, token
 
 
@@ -184,3 +185,18 @@ def test_retention_and_permission_are_changed_independently(node, topic):
     assert change("--retention-messages", "9") == (9, 16_383)
     assert change("--permission", "32767") == (9, 32_767)
     assert change("--keep-everything") == (None, 32_767)
+
+
+@pytest.mark.parametrize("prefix", ["", "@"], ids=["file", "abstract"])
+def test_a_node_tells_systemd_when_it_is_ready(tmp_path, prefix):
+    node = Node("notifying", tmp_path)
+    address = node.environment["NOTIFY_SOCKET"] = f"{prefix}{tmp_path}/s"
+    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
+        systemd.bind(address.replace("@", "\0"))
+        systemd.settimeout(LIMIT)
+        try:
+            node.launch()
+            assert systemd.recv(100) == b"READY=1"
+            output_of(roost(node, "ready"))
+        finally:
+            node.end()

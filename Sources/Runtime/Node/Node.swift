@@ -122,6 +122,7 @@ package enum Node {
         let listenAddresses = zip(["listen", "tls-listen"], listeners).map { "\($0)=\($1.hostPort)" }.joined(
             separator: " ")
         FileHandle.standardOutput.write(Data("ready node=\(configuration.nodeName) \(listenAddresses)\n".utf8))
+        notifySystemdOfReadiness(logger)
 
         let reload = Reload(
             started: configuration, reread: reread, front: front, services: engine,
