@@ -131,7 +131,7 @@ def test_the_commands_of_the_readme_start_three_nodes(sandbox, package):
 
 @needs_containers
 def test_the_commands_of_the_systemd_readme_create_a_cluster(sandbox, package):
-    single, share, configure, use = commands(SYSTEMD / "README.md")
+    single, share, configure, use = commands(SYSTEMD / "README.md")[:4]
 
     def body():
         machines = [Machine(sandbox, place, package) for place in sandbox.network.names]
