@@ -14,8 +14,8 @@ from cluster import BINARY, ROOT
 FOLDER = ROOT / ".build/debian"
 # As in Debian's own container images: no sync for each file, and no documentation.
 SMALL = ["force-unsafe-io", "path-exclude=/usr/share/man/*", "path-exclude=/usr/share/locale/*"]
-# The other packages that Cluster/container/Dockerfile installs.
-IMAGE_PACKAGES = "ca-certificates"
+# The other packages that Cluster/container/Dockerfile and machines.py install.
+OTHER_PACKAGES = "ca-certificates systemd"
 
 
 def package(folder):
@@ -28,16 +28,28 @@ def package(folder):
 
 
 def archive(package):
-    """Returns a tar file of a clean Debian. It contains the package files of all dependencies of `package` and of the
-    image, so that `apt-get install` needs no network. Skips the test if the file is missing and cannot be created."""
+    """Returns a tar file of a clean Debian. It contains the package files of all dependencies of `package` and of
+    `OTHER_PACKAGES`, so that `apt-get install` needs no network. Skips the test if the file is missing and cannot be
+    created."""
     needs = subprocess.run(["dpkg-deb", "--field", package, "Depends"], capture_output=True, text=True, check=True).stdout
-    file = FOLDER / f"bookworm-{hashlib.sha256((needs + IMAGE_PACKAGES).encode()).hexdigest()[:12]}.tar"
+    file = FOLDER / f"bookworm-{hashlib.sha256((needs + OTHER_PACKAGES).encode()).hexdigest()[:12]}.tar"
     FOLDER.mkdir(parents=True, exist_ok=True)
     with (FOLDER / "lock").open("w") as lock:
         fcntl.lockf(lock, fcntl.LOCK_EX)  # another worker may be creating it
         if not file.exists():
             _make(package, file)
     return file
+
+
+def shorten_package_lists(root):
+    """Makes apt in an unpacked archive forget the packages that it has no file for. This saves seconds in each call."""
+    names = (file.name.partition("_")[0] for file in (root / "var/cache/apt/archives").glob("*.deb"))
+    starts = tuple(f"Package: {name}\n".encode() for name in names)
+    for file in (root / "var/lib/apt/lists").glob("*_Packages"):
+        entries = file.read_bytes().split(b"\n\n")
+        file.write_bytes(b"".join(entry + b"\n\n" for entry in entries if entry.startswith(starts)))
+    for cache in (root / "var/cache/apt").glob("*.bin"):
+        cache.unlink()
 
 
 def _make(package, file):
@@ -47,7 +59,7 @@ def _make(package, file):
     fetch = 'APT_CONFIG="$MMDEBSTRAP_APT_CONFIG" apt-get install --yes --no-install-recommends --download-only "$PACKAGE"'
     made = subprocess.run(
         ["mmdebstrap", "--variant=apt", "--mode=root", "--skip=cleanup/apt", *(f"--dpkgopt={each}" for each in SMALL),
-         f"--customize-hook={fetch} {IMAGE_PACKAGES}", "bookworm", draft],
+         f"--customize-hook={fetch} {OTHER_PACKAGES}", "bookworm", draft],
         env={**os.environ, "PACKAGE": str(package)}, capture_output=True, text=True,
     )  # fmt: skip
     if made.returncode != 0:
