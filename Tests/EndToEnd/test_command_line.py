@@ -1,6 +1,7 @@
 """Runs the `roost` command against a node, and checks its output and exit codes."""
 
 import json
+import os
 import socket
 import subprocess
 
@@ -101,6 +102,24 @@ def test_the_users_file_contains_a_hash_and_not_the_password(tmp_path):
     assert made.returncode == 0, made.stderr
     written = (tmp_path / "users").read_text()
     assert "alice" in written and "scrypt" in written and "correct horse" not in written + made.stdout + made.stderr
+
+
+def test_adding_a_user_keeps_the_owner_and_the_mode_of_the_file(tmp_path):
+    users = tmp_path / "users"
+
+    def add(name):
+        command = [BINARY, "user", "add", name, "--users-file", users]
+        subprocess.run(command, input="correct horse\n", check=True, text=True, timeout=LIMIT)
+        status = users.stat()
+        return status.st_uid, status.st_gid, status.st_mode & 0o777
+
+    owner, group, mode = add("ann")
+    assert mode == 0o600
+    if owner == 0:  # only root may give a file away
+        owner, group = 1_234, 5_678
+        os.chown(users, owner, group)
+    users.chmod(0o640)
+    assert add("bob") == (owner, group, 0o640)
 
 
 @pytest.mark.parametrize("command", [["sub", "--since", "beginning"], ["topics", "list"]], ids=lambda each: each[0])

@@ -65,7 +65,7 @@ package struct UserFile: Sendable {
         users[user.name] = user
     }
 
-    /// Replaces the users file with a new, synced file that only its owner can read.
+    /// Replaces the users file atomically, and keeps its owner and mode. Only the owner can read a new file.
     package func write(path: String) throws(AccessFileError) {
         let lines = users.values.sorted { $0.name < $1.name }.map { user in
             "\(user.name):\(user.password):\(user.roles.joined(separator: ",")):\(user.groups.joined(separator: ","))"

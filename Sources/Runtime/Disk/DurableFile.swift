@@ -3,7 +3,10 @@ import Journal
 
 /// Writes small files that must survive a power failure, such as keys and users.
 enum DurableFile {
-    /// Writes a file atomically and syncs it. Only the owner can read it.
+    /// Writes a file atomically and syncs it.
+    ///
+    /// Only the owner can read a new file. A file that is replaced keeps its owner, group and mode, so that a node can
+    /// still read a file that root has changed.
     ///
     /// After a crash, the path has either the old content or the new content.
     static func write(_ text: String, to path: String) throws(StorageError) {
@@ -14,6 +17,11 @@ enum DurableFile {
             defer { close(descriptor) }
             // The file may be left over from an earlier process and have different permissions.
             guard fchmod(descriptor, 0o600) == 0 else { throw StorageError.system("cannot protect \(draft)") }
+            var old = stat()
+            if stat(path, &old) == 0 {
+                guard fchown(descriptor, old.st_uid, old.st_gid) == 0, fchmod(descriptor, old.st_mode & 0o777) == 0
+                else { throw StorageError.system("cannot give \(draft) the owner, group and mode of \(path)") }
+            }
             try write(Array(text.utf8), to: descriptor, draft)
             guard fsync(descriptor) == 0 else { throw StorageError.system("cannot sync \(draft)") }
         } catch {

@@ -62,8 +62,8 @@ struct UserCommand: AsyncParsableCommand {
             abstract: "Add a user, or change the password of a user.",
             discussion: """
                 The command asks for the password. If standard input is not a terminal, it reads the password from its \
-                first line. The file contains scrypt hashes, and only its owner can read it. A running node reads it \
-                again on SIGHUP.
+                first line. The file contains scrypt hashes, and only its owner can read a new file. An existing file \
+                keeps its owner and mode. A running node reads the file again on SIGHUP.
                 """)
 
         @Argument(help: "The user's name.")
