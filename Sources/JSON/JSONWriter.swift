@@ -154,25 +154,43 @@ package struct JSONWriter: Sendable {
                 let end = WordScan.firstEscaped(base, from: start, end: content.count)
                 bytes.append(contentsOf: UnsafeBufferPointer(rebasing: content[start..<end]))
                 if end == content.count { break }
-                appendEscaped(content[end])
-                start = end + 1
+                // More escapes often follow, and appending them one by one would be slow.
+                start = min(end + Self.escapeBlock, content.count)
+                appendEscaping(UnsafeBufferPointer(rebasing: content[end..<start]))
             }
         }
         bytes.append(ASCII.quote)
     }
 
-    private mutating func appendEscaped(_ byte: UInt8) {
-        bytes.append(ASCII.backslash)
-        switch byte {
-        case ASCII.quote, ASCII.backslash: bytes.append(byte)
-        case ASCII.newline: bytes.append(ASCII.n)
-        case ASCII.carriageReturn: bytes.append(ASCII.r)
-        case ASCII.tab: bytes.append(ASCII.t)
-        default:
-            let digits = Array("0123456789abcdef".utf8)
-            bytes.append(contentsOf: "u00".utf8)
-            bytes.append(digits[Int(byte >> 4)])
-            bytes.append(digits[Int(byte & 0x0F)])
+    /// How many bytes are escaped together.
+    private static var escapeBlock: Int { 64 }
+
+    /// Appends at most ``escapeBlock`` bytes, and escapes those that need it (RFC 8259 §7).
+    private mutating func appendEscaping(_ block: UnsafeBufferPointer<UInt8>) {
+        // The longest escape has 6 bytes.
+        withUnsafeTemporaryAllocation(of: UInt8.self, capacity: 6 * Self.escapeBlock) { buffer in
+            var count = 0
+            func put(_ byte: UInt8) {
+                buffer.initializeElement(at: count, to: byte)
+                count += 1
+            }
+            for byte in block {
+                if byte < 0x20 || byte == ASCII.quote || byte == ASCII.backslash { put(ASCII.backslash) }
+                switch byte {
+                case 0x20...: put(byte)
+                case ASCII.newline: put(ASCII.n)
+                case ASCII.carriageReturn: put(ASCII.r)
+                case ASCII.tab: put(ASCII.t)
+                default:
+                    let low = byte & 0x0F
+                    put(UInt8(ascii: "u"))
+                    put(ASCII.zero)
+                    put(ASCII.zero)
+                    put(ASCII.zero + byte >> 4)
+                    put(low < 10 ? ASCII.zero + low : UInt8(ascii: "a") + low - 10)
+                }
+            }
+            bytes.append(contentsOf: UnsafeBufferPointer(rebasing: buffer[..<count]))
         }
     }
 }

@@ -61,4 +61,14 @@ struct WriterTests {
         writer.double(value)
         #expect(writer.bytes[...].text == "null")
     }
+
+    @Test("escapes long texts, wherever the special characters are", arguments: ["\u{1}", "\"", "é\n", "\\😀"])
+    func longEscapes(part: String) throws {
+        for count in 0..<200 {
+            let text = "\t" + String(repeating: "é", count: count % 70) + String(repeating: part, count: count)
+            var writer = JSONWriter()
+            writer.string(text)
+            #expect(try JSONView(parsing: writer.bytes).string == text)
+        }
+    }
 }

@@ -4,12 +4,26 @@ import Model
 extension ContentType {
     /// Chooses the type for a payload from a protocol that does not state one: JSON if the bytes are one JSON value,
     /// text if they are UTF-8, and bytes otherwise.
+    ///
+    /// UTF-8 with more than ``controlCharacterLimit`` control characters counts as bytes. As a JSON string, it would be
+    /// up to six times as large.
     package init(detecting payload: [UInt8]) {
         if (try? JSONView(parsing: payload)) != nil {
             self = .json
+        } else if payload.count(where: Self.needsLongEscape) > Self.controlCharacterLimit {
+            self = .bytes
         } else {
             self = String(validating: payload, as: UTF8.self) == nil ? .bytes : .text
         }
+    }
+
+    /// The maximum number of control characters in a payload that is detected as text. Tabs and line breaks do not
+    /// count.
+    package static let controlCharacterLimit = 10_000
+
+    /// Whether JSON writes this byte as `\u00XX`.
+    private static func needsLongEscape(_ byte: UInt8) -> Bool {
+        byte < 0x20 && byte != UInt8(ascii: "\t") && byte != UInt8(ascii: "\n") && byte != UInt8(ascii: "\r")
     }
 
     /// Returns a payload as one JSON value: JSON unchanged, text as a string, and bytes as a base64 string.
