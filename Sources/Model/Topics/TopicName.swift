@@ -156,18 +156,38 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     package func matches(_ name: TopicName) -> Bool {
         if levels.isEmpty { return exact == name }
         if name.isSystem, levels[0] == "+" || levels[0] == "#" { return false }
-        var rest = name.text.utf8[...]
-        var isEnded = false
-        for level in levels {
-            if level == "#" { return true }
-            guard !isEnded else { return false }
-            let end = rest.firstIndex(of: UInt8(ascii: "/"))
-            let part = rest[..<(end ?? rest.endIndex)]
-            // Compare as strings, not bytes, so that canonically equivalent Unicode names match the same filters.
-            guard level == "+" || level == Substring(part) else { return false }
-            if let end { rest = rest[rest.index(after: end)...] } else { isEnded = true }
+        var (filter, name) = (text, name.text)
+        return filter.withUTF8 { filter in name.withUTF8 { Self.matches(filter, $0) } }
+    }
+
+    private typealias Bytes = UnsafeBufferPointer<UInt8>
+
+    /// Matches a valid filter against a name. It works on bytes, because a message may be checked against many filters,
+    /// and slicing strings takes 200 ns for each level.
+    private static func matches(_ filter: Bytes, _ name: Bytes) -> Bool {
+        func level(of text: Bytes, from start: Int) -> Bytes {
+            var end = start
+            while end < text.count, text[end] != UInt8(ascii: "/") { end += 1 }
+            return Bytes(rebasing: text[start..<end])
         }
-        return isEnded
+        var (filterIndex, nameIndex) = (0, 0)
+        while filterIndex <= filter.count {
+            let wanted = level(of: filter, from: filterIndex)
+            if wanted.first == UInt8(ascii: "#") { return true }
+            guard nameIndex <= name.count else { return false }
+            let given = level(of: name, from: nameIndex)
+            guard wanted.first == UInt8(ascii: "+") || isSameLevel(wanted, given) else { return false }
+            filterIndex += wanted.count + 1
+            nameIndex += given.count + 1
+        }
+        return nameIndex > name.count
+    }
+
+    /// Whether two levels are the same text. Different Unicode spellings of a text count as the same.
+    private static func isSameLevel(_ left: Bytes, _ right: Bytes) -> Bool {
+        if left.elementsEqual(right) { return true }
+        guard left.contains(where: { $0 >= 0x80 }) || right.contains(where: { $0 >= 0x80 }) else { return false }
+        return String(decoding: left, as: UTF8.self) == String(decoding: right, as: UTF8.self)
     }
 
     package var description: String { text }
