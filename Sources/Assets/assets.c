@@ -54,6 +54,9 @@ static const struct roost_asset assets[] = {
     {"/console/figures.js", (text){
         #embed "console/figures.js" suffix(, 0)
     }},
+    {"/console/focus.js", (text){
+        #embed "console/focus.js" suffix(, 0)
+    }},
     {"/console/format.js", (text){
         #embed "console/format.js" suffix(, 0)
     }},

@@ -22,6 +22,10 @@ from live import connect
 FIXTURES = Path(__file__).parent / "fixtures"
 MODULES = Path("/usr/share/nodejs")  # where Debian puts packages for Node
 CHROMIUM = next(filter(None, map(shutil.which, ["chromium", "chromium-browser", "google-chrome"])), None)
+KEY_CODES = {
+    "Backspace": 8, "Tab": 9, "Enter": 13, "Escape": 27, " ": 32,
+    "ArrowLeft": 37, "ArrowUp": 38, "ArrowRight": 39, "ArrowDown": 40,
+}  # fmt: skip
 
 needs_node = pytest.mark.skipif(
     not (shutil.which("node") and (MODULES / "ws").exists()),
@@ -207,14 +211,14 @@ class Browser:
         return answer["result"].get("value")
 
     def until(self, source, within=LIMIT):
-        """Waits until a JavaScript expression is true in the page. Until then it may throw, for example because an
-        element does not exist yet or the page is being replaced."""
+        """Waits until a JavaScript expression is true in the page, and returns its value if it is a string. Until then
+        it may throw, for example because an element does not exist yet or the page is being replaced."""
         failure = None
 
         def is_true():
             nonlocal failure
             try:
-                return self.run(f"Boolean({source})")
+                return self.run(f"((value) => typeof value === 'string' ? value : Boolean(value))({source})")
             except AssertionError as error:
                 failure = error
 
@@ -226,12 +230,13 @@ class Browser:
     def text(self):
         return self.run("document.body.innerText")
 
-    def key(self, name):
-        """Presses a key such as `Tab`, `Enter` or `Escape`."""
-        codes = {"Tab": 9, "Enter": 13, "Escape": 27}
-        text = {"text": "\r"} if name == "Enter" else {}
-        for kind in ("keyDown", "keyUp"):
-            self._ask("Input.dispatchKeyEvent", type=kind, key=name, code=name, windowsVirtualKeyCode=codes[name], **text)
+    def key(self, name, shift=False, control=False):
+        """Presses a key of `KEY_CODES`, or the key of a character."""
+        text = {"Enter": "\r"}.get(name, name if len(name) == 1 else "")
+        code = KEY_CODES.get(name, ord(name.upper()) if len(name) == 1 and name.isascii() and name.isalnum() else 0)
+        event = {"key": name, "windowsVirtualKeyCode": code, "modifiers": 8 * shift + 2 * control}
+        self._ask("Input.dispatchKeyEvent", type="keyDown", text="" if control else text, **event)
+        self._ask("Input.dispatchKeyEvent", type="keyUp", **event)
 
     def resize(self, width, height):
         """Emulates a mobile screen of this size."""

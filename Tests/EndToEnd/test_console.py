@@ -1,6 +1,7 @@
 """Tests the console in a real browser: every section, on a phone, without a mouse, and with hostile content from
 clients."""
 
+import contextlib
 import io
 import json
 import subprocess
@@ -32,19 +33,47 @@ KEEP_BLOB = """(() => {
 })()"""
 
 
+# JavaScript that finds the controls that a user can operate now. An open dialog blocks all others.
+USABLE = """((selector) => [...(document.querySelector('dialog[open]') ?? document).querySelectorAll(selector)]
+    .filter((each) => each.checkVisibility() && !each.disabled))"""
+# JavaScript that tells where a control is, seen from the focus. A busy button or form ignores keys.
+DIRECTION = """((control) => {
+    if (!control || control.ariaBusy || control.form?.ariaBusy) return undefined;
+    if (control === document.activeElement) return control.localName;
+    return document.activeElement.compareDocumentPosition(control) & Node.DOCUMENT_POSITION_FOLLOWING ? 'on' : 'back';
+})"""
+FOCUSED = "(document.activeElement.ariaLabel ?? document.activeElement.textContent)"
+HAS_FOCUS = "document.activeElement !== document.body && document.activeElement.checkVisibility()"
+# More than the controls of the longest page in these tests.
+TAB_LIMIT = 500
+
+
 class Console:
-    """The console as a user sees it: by its labels and buttons."""
+    """The console as a user without a mouse sees it: by its labels and buttons.
+
+    It sends only key events, and never calls `click` or `focus`. So every test of an action also proves that the action
+    works by keyboard, and that the page does not lose the focus."""
 
     def __init__(self, browser, node, token=None, scheme="http"):
         self.browser = browser
+        self._has_focus = False
         browser.open(f"{scheme}://{node.front}/console" + (f"?token={token}" if token else ""))
 
     def see(self, text):
         """Waits until the text is visible."""
         self.browser.until(f"document.body?.innerText.includes({json.dumps(text)})")
+        if self._has_focus:
+            self.browser.until(HAS_FOCUS)
+
+    def expect_focus(self, name):
+        """Waits until the name of the focused control begins with this text."""
+        self.browser.until(f"{HAS_FOCUS} && document.activeElement.id !== 'content'"
+                           f" && {FOCUSED}.startsWith({json.dumps(name)})")  # fmt: skip
 
     def go(self, place):
-        """Opens a section, and waits until the page has removed the previous one."""
+        """Opens a section by its link, or any other place by its address. Waits until the previous one is removed."""
+        if place in SECTIONS:
+            return self._follow(f'#nav [href="#/{place}"]')
         self.browser.run(f"""new Promise((resolve) => {{
             const before = location.hash;
             location.hash = {json.dumps('#/' + place)};
@@ -53,24 +82,55 @@ class Console:
         }})""")
 
     def topic(self, name, tab):
-        self.go(f"topics/{urllib.parse.quote(name, safe='')}?tab={tab}")
+        """Opens a topic by its address, and then one of its tabs by its link."""
+        self.go(f"topics/{urllib.parse.quote(name, safe='')}")
+        self._follow(f'.tabs [href$="?tab={tab}"]')
+
+    def _follow(self, selector):
+        link = f"{USABLE}({json.dumps(selector)})[0]"
+        self._reach(link)
+        if self.browser.run(f"(window.left = document.querySelector('main > *'), {link}.href !== location.href)"):
+            self.browser.key("Enter")
+            self.browser.until("!window.left.isConnected")
+
+    def reach(self, text):
+        """Moves the focus to the last control whose text contains this text, or whose label begins with it. Returns
+        its tag name."""
+        text = json.dumps(text)
+        called = f"(each) => each.textContent.includes({text}) || (each.ariaLabel ?? '').startsWith({text})"
+        boxed = f"(each) => each.labels?.[0]?.textContent.trim() === {text}"
+        controls = f"{USABLE}('button, a, summary, [type=checkbox], [role=img]')"
+        return self._reach(f"({controls}.findLast({called}) ?? {controls}.find({boxed}))")
 
     def press(self, text):
-        """Clicks the last visible button or link with this text. The last one belongs to the dialog in front."""
-        called = f"((each) => !each.disabled && each.textContent.includes({json.dumps(text)}))"
-        wanted = f"{VISIBLE}('button, a, summary').findLast({called})"
-        # Finds and clicks in one step, because the page may redraw between two. A busy button or form ignores clicks.
-        click = "(each) => !each.ariaBusy && !each.form?.ariaBusy && (each.click(), true)"
-        self.browser.until(f"({click})({wanted})")
+        """Activates the control that `reach` finds: a link with Enter, and all others with Space."""
+        self.browser.key("Enter" if self.reach(text) == "a" else " ")
 
     def write(self, name, value):
-        """Fills in the field with this name, and sends the events that a user would cause."""
-        wanted = f"{VISIBLE}('[name={name}], #{name}').at(-1)"
-        self.browser.until(wanted)
-        self.browser.run(
-            f"(() => {{ const field = {wanted}; field.focus(); field.value = {json.dumps(value)};"
-            "for (const name of ['input', 'change']) field.dispatchEvent(new Event(name, { bubbles: true })); })()"
-        )
+        """Replaces the text of the field with this name. In a drop-down list, it chooses with the arrow keys."""
+        if self._reach(f"{USABLE}('[name={name}], #{name}').at(-1)") == "select":
+            values, chosen = self.browser.run(
+                "[[...document.activeElement.options].map((each) => each.value), document.activeElement.selectedIndex]"
+            )
+            distance = values.index(value) - chosen
+            keys = ["ArrowDown" if distance > 0 else "ArrowUp"] * abs(distance)
+        else:
+            self.browser.key("a", control=True)
+            keys = value or ["Backspace"]
+        for key in keys:
+            self.browser.key(key)
+
+    def _reach(self, control):
+        """Presses Tab or Shift+Tab until a control has the focus, and returns its tag name. `control` is JavaScript,
+        which runs again after each key because the page may redraw."""
+        for _ in range(TAB_LIMIT):
+            is_ready = HAS_FOCUS if self._has_focus else "true"
+            direction = self.browser.until(f"{is_ready} && {DIRECTION}({control})")
+            self._has_focus = True
+            if direction not in ("on", "back"):
+                return direction
+            self.browser.key("Tab", shift=direction == "back")
+        raise AssertionError(f"Tab does not reach {control}")
 
     def cells(self):
         return self.browser.run(CELLS)
@@ -133,9 +193,12 @@ def test_connections_of_all_nodes_are_listed_and_closed(three, connect_client, b
     console.write("sort", "subscriptions")
     eventually("the busiest is first", lambda: [row[1] for row in console.cells()][:1] == ["node-3"])
     assert {row[1] for row in console.cells()} == {"node-1", "node-2", "node-3"}
-    browser.run("document.querySelector('tbody button').focus()")
-    name = browser.run("document.activeElement.ariaLabel")
+    name = browser.run("document.querySelector('tbody button').ariaLabel")
     assert name.startswith("Disconnect an unnamed client, at 127.0.0.1, on node-3")
+    console.press(name)
+    console.see("The client can reconnect")
+    browser.key("Escape")
+    console.expect_focus(name)
     browser.key("Enter")
     console.see("The client can reconnect")
     browser.key("Tab")
@@ -145,7 +208,8 @@ def test_connections_of_all_nodes_are_listed_and_closed(three, connect_client, b
         while True:
             clients[2].event()
     # After a disconnect with the keyboard, the next button has the focus.
-    browser.until("document.activeElement.ariaLabel?.startsWith('Disconnect ')")
+    browser.until(f"{FOCUSED} !== {json.dumps(name)}")
+    console.expect_focus("Disconnect ")
 
 
 @needs_haproxy
@@ -176,6 +240,7 @@ def test_all_connections_of_a_user_are_closed(guarded, connect_client, browser):
     console.press("Disconnect all")
     console.see("3 connections of mallory closed.")
     console.see("mallory is not connected.")
+    console.expect_focus("Find")
     for client in clients:
         with pytest.raises(Gone):
             client.event()
@@ -236,10 +301,10 @@ def test_updates_keep_the_selected_text_and_the_focus(three, browser):
         browser.until(f"{tick} !== {json.dumps(before)}")
     assert browser.run("getSelection().toString()") == selected != ""
     browser.run("getSelection().removeAllRanges()")
-    browser.run("document.querySelector('main .scroll').focus()")
-    browser.run("void (window.old = document.querySelector('main .scroll'))")
+    console.reach("node-2")
+    browser.run("void (window.old = document.activeElement)")
     browser.until("!window.old.isConnected")
-    assert browser.run("document.activeElement === document.querySelector('main .scroll')")
+    assert browser.run(FOCUSED) == "node-2"
 
 
 def test_markup_from_clients_is_shown_as_text(console, node, connect_client, browser):
@@ -301,15 +366,13 @@ def test_a_topic_is_created_published_to_changed_and_deleted(console, node):
 
 def test_a_form_shows_the_error_of_its_request(console, browser):
     console.go("topics")
-    browser.until("document.querySelector('main button')")
-    browser.run("document.querySelector('main button').focus()")
-    browser.key("Enter")
+    console.press("Create a topic")
     console.write("name", "console/+/wild")
     console.press("Create")
     browser.until("document.querySelector('dialog[open] [role=alert]').textContent.includes('INVALID')")
     browser.key("Escape")
     browser.until("!document.querySelector('dialog[open]')")
-    browser.until("document.activeElement.textContent === 'Create a topic'")
+    console.expect_focus("Create a topic")
 
 
 def test_topics_are_found_by_any_part_of_their_names(console, node, connect_client):
@@ -329,8 +392,12 @@ def test_topics_are_found_by_any_part_of_their_names(console, node, connect_clie
     console.see("1 to 50")
     console.press("Next")
     console.see("51 to 60 of 60")
+    console.expect_focus("Previous")
     console.press("Previous")
     console.see("1 to 50")
+    console.expect_focus("Next")
+    console.press("found/099/needle")
+    console.see("Subscribers by node")
 
 
 def test_topics_are_sorted_by_size_subscribers_and_rate(console, node, connect_client):
@@ -374,6 +441,118 @@ def test_live_messages_are_filtered(console, node, connect_client, browser):
 
     eventually("red messages are shown", shown)
     assert "blue" not in browser.text()
+
+
+def test_live_messages_are_paused_and_cleared(console, node, connect_client, browser):
+    client = connect_client(node)
+    client.create("console/paused")
+    console.topic("console/paused", "live")
+    console.see("Waiting for messages")
+    console.press("Pause")
+    console.expect_focus("Resume")
+    console.press("Resume")
+    client.publish("console/paused", "after the pause")
+    console.see("after the pause")
+    console.press("Clear")
+    browser.until("!document.querySelector('.message')")
+
+
+def test_the_history_is_paged(console, node, connect_client, browser):
+    client = connect_client(node)
+    client.create("console/pages")
+    for number in range(150):
+        client.publish("console/pages", number, ack="stored" if number == 149 else "accepted")
+    console.topic("console/pages", "history")
+    newest = "document.querySelector('.message .data').textContent"
+    browser.until(f"{newest} === '149'")
+    for button, number in [("Older", 49), ("Newer", 149), ("Oldest", 99), ("Newest", 149)]:
+        console.press(button)
+        browser.until(f"{newest} === '{number}'")
+    # The order of the parts of a date depends on the language. An arrow key sets each part to its first value, and the
+    # year to this year.
+    console.reach("History")  # Shift+Tab would enter the field at its end
+    console.write("time", "")
+    for _ in range(7):
+        browser.key("ArrowUp")
+        browser.key("ArrowRight")
+    assert browser.run("document.activeElement.value")
+    console.press("Show")
+    browser.until(f"{newest} === '99'")
+
+
+def test_the_permission_of_a_topic_is_changed(console, node):
+    node.call("POST", "/api/v1/topics", {"name": "console/rights"})
+    before = node.get("/api/v1/topics/console/rights")["data"]["permission"]
+    console.topic("console/rights", "settings")
+    console.press("Guests: Read")
+    console.press("Save the permission")
+    console.see("The settings were changed")
+    assert node.get("/api/v1/topics/console/rights")["data"]["permission"] == before ^ 2
+
+
+def test_system_topics_are_listed_on_request(console, node):
+    node.call("POST", "/api/v1/topics", {"name": "console/recorded"})
+    eventually("the action is recorded", lambda: recorded(node, object="console/recorded"))
+    console.go("topics?search=audit")
+    console.see("No topic that you can read matches.")
+    console.press("System topics")
+    console.await_rows(1, "$audit")
+
+
+def test_control_and_enter_run_a_query(console, browser):
+    console.go("sql")
+    console.write("sql", "SELECT 6 * 7")
+    browser.key("Enter", control=True)
+    console.await_rows(1, "42")
+
+
+def test_an_error_notice_is_closed(console, node, browser):
+    node.call("POST", "/api/v1/topics", {"name": "console/empty", "kind": "table"})
+    console.topic("console/empty", "rows")
+    console.write("key", "missing")
+    browser.key("Enter")
+    console.press("Close")
+    browser.until("!document.querySelector('.notice')")
+    console.expect_focus("First")
+
+
+def test_older_actions_are_listed(browser):
+    with Cluster(1) as cluster:
+        for number in range(101):
+            cluster[0].call("POST", "/api/v1/topics", {"name": f"made/{number}"})
+        eventually("the last action is recorded", lambda: recorded(cluster[0], object="made/100"))
+        console = Console(browser, cluster[0])
+        console.go("audit")
+        console.see("made/100")
+        console.press("Older")
+        console.see("made/0")
+        console.expect_focus("Newest")
+        console.press("Newest")
+        console.see("made/100")
+
+
+def test_more_connections_are_listed_on_request(browser):
+    with Cluster(1) as cluster, contextlib.ExitStack() as wires:
+        for _ in range(101):
+            wires.callback(Wire(cluster[0]).close)
+        console = Console(browser, cluster[0])
+        console.go("connections")
+        console.press("Show more")
+        console.see("102 connections")
+        console.expect_focus("Disconnect ")
+
+
+def test_the_arrow_keys_show_earlier_values_of_a_chart(console, browser):
+    console.reach("Messages published")
+    when = "document.querySelector('.chart .when').textContent"
+
+    def shows_the_past():
+        browser.key("ArrowLeft")
+        return browser.run(f"/ [1-9][0-9]* (s|minutes) ago/.test({when})")
+
+    eventually("an earlier value is shown", shows_the_past)
+    browser.key("Tab")
+    browser.until(f"{when} === ' a second'")
 
 
 def test_a_trace_shows_who_gets_a_message_and_who_does_not(guarded, connect_client, browser):
@@ -463,9 +642,38 @@ def test_rows_are_read_written_and_deleted(console, node, connect_client):
     console.write("text", '{"price": 12345678901234567890}')
     console.press("Write")
     console.see('{"price":12345678901234567890}')
-    console.press("Delete")
+    console.expect_focus("Edit one")
+    console.press("Write a row")
+    console.write("key", "two")
+    console.press("Write")
+    console.await_rows(2, "one")
+    console.expect_focus("Write a row")
+    console.press("Delete one")
+    console.press("Delete the row")
+    console.await_rows(1, "two")
+    console.expect_focus("Delete two")
+    console.press("Delete two")
     console.press("Delete the row")
     console.see("There are no rows.")
+    console.expect_focus("Write a row")
+
+
+def test_rows_are_paged_and_found(console, node, connect_client):
+    client = connect_client(node)
+    client.create("console/paged", kind="table")
+    for number in range(101):
+        client.publish("console/paged", number, key=f"{number:03}", ack="stored" if number == 100 else "accepted")
+    console.topic("console/paged", "rows")
+    console.await_rows(100, "000")
+    console.write("key", "050")
+    console.press("Find")
+    console.await_rows(1, "050")
+    for back in ("Previous", "First"):
+        console.press("Next")
+        console.await_rows(1, "100")
+        console.expect_focus("Previous")
+        console.press(back)
+        console.await_rows(100, "000")
 
 
 def test_queue_groups_show_waiting_messages_and_dead_letters(console, node, connect_client):
@@ -485,7 +693,7 @@ def test_queue_groups_show_waiting_messages_and_dead_letters(console, node, conn
     console.see("There are none.")
 
 
-def test_dead_letters_are_republished_with_their_keys(console, node, connect_client):
+def test_dead_letters_are_republished_with_their_keys(console, node, connect_client, browser):
     client = connect_client(node)
     client.create("console/poison")
     worker = connect_client(node)
@@ -495,14 +703,21 @@ def test_dead_letters_are_republished_with_their_keys(console, node, connect_cli
     letters = "/api/v1/topics/$dead%2Fconsole%2Fpoison"
     eventually("all are dead letters", lambda: node.call("GET", letters)[1].get("data", {}).get("messages") == 3)
     worker.close()
-    console.topic("$dead/console/poison", "history")
+    console.go("groups")
+    console.press("Read them")
+    console.press("key-1")
+    console.press("Publish it again…")
+    console.press("Publish it")
+    console.see("Published the message")
+    console.expect_focus("Publish it again")
+    assert [each["key"] for each in client.history("console/poison")][3:] == ["key-1"]
     for _ in range(2):  # the second attempt must not create duplicates
         console.press("Publish all again")
         console.press("Publish them")
         console.see("Published 3 messages")
-        console.press("Close")
+        browser.until("!document.querySelector('.notice')")
     messages = client.history("console/poison")
-    assert sorted(each["key"] for each in messages) == [f"key-{number}" for number in range(3) for _ in range(2)]
+    assert sorted(each["key"] for each in messages[4:]) == ["key-0", "key-1", "key-2"]
 
 
 def test_schedules_are_created_changed_and_removed(console, node, browser):
@@ -516,17 +731,24 @@ def test_schedules_are_created_changed_and_removed(console, node, browser):
     console.press("Create")
     console.see("every 1 second")
     eventually("the schedule has fired", lambda: node.get("/api/v1/topics/console/beats")["data"]["messages"] > 0)
-    browser.run("document.querySelector('tbody button').focus()")
-    browser.key("Enter")
+    console.press("Edit Beat")
     console.write("every", "2")
     console.write("message", '{"n": 12345678901234567890}')
     console.press("Save")
     console.see("every 2 seconds")
     console.see('{"n":12345678901234567890}')
-    browser.until("document.activeElement.ariaLabel === 'Edit Beat'")
+    console.expect_focus("Edit Beat")
+    console.press("Edit Beat")
+    console.write("cron", "0 6 * * *")
+    console.write("action", "query")
+    console.write("sql", "SELECT 1")
+    console.press("Save")
+    console.see("runs SELECT 1")
+    console.see("0 6 * * *")
     console.press("Remove")
     console.press("Remove the schedule")
     console.see("There are no schedules.")
+    console.expect_focus("Create a schedule")
 
 
 def test_a_dead_member_is_shown_and_can_be_forgotten(fresh_three, browser):
@@ -542,28 +764,33 @@ def test_a_dead_member_is_shown_and_can_be_forgotten(fresh_three, browser):
     fresh_three.await_members(2)
 
 
-def test_nodes_are_drained_and_undrained_with_the_keyboard(fresh_three, connect_client, browser):
-    def activate(label):
-        button = f"""document.querySelector('[aria-label="{label}"]')"""
-        browser.until(button)
-        browser.run(f"{button}.focus()")
-        browser.key("Enter")
+def test_a_node_is_taken_out(fresh_three, browser):
+    console = Console(browser, fresh_three[0])
+    console.go("cluster")
+    console.press("Take this node out")
+    console.press("Leave the cluster")
+    console.see("node-1 has left the cluster.")
+    eventually("the process ends", lambda: fresh_three[0].process.poll() is not None)
+    fresh_three.await_members(2)
 
+
+def test_nodes_are_drained_and_undrained(fresh_three, connect_client, browser):
     console = Console(browser, fresh_three[0])
     for node in fresh_three.nodes[:2]:
         client = connect_client(node)
         console.go("cluster")
-        activate(f"Drain {node.name}")
+        console.press(f"Drain {node.name}")
         console.see("/readyz fails")
-        browser.key("Tab")
-        browser.key("Enter")
+        console.press("Drain the node")
         assert client.expect_close() == 1012
+        console.expect_focus(f"Undrain {node.name}")
         console = Console(browser, fresh_three[0])  # a new page can connect to the drained node
         console.see(f"{node.name} is drained and accepts no clients.")
         assert "accepts no messages" not in browser.text()
         console.press("Undrain it")
-        activate(f"Undrain {node.name}")
+        console.press(f"Undrain {node.name}")
         console.see("accepts clients again")
+        console.expect_focus(f"Drain {node.name}")
         assert node.get("/readyz") == "ready\n"
     assert browser.trouble == []
 
@@ -683,8 +910,7 @@ def test_every_section_fits_the_screen_and_names_its_controls(console, node, bro
 def test_the_skip_link_keeps_the_section(console, browser):
     console.go("sql")
     console.see("One SELECT")
-    browser.run("document.querySelector('.skip').focus()")
-    browser.key("Enter")
+    console.press("Skip to the content")
     assert browser.run("[location.hash, document.activeElement.id]") == ["#/sql", "content"]
 
 

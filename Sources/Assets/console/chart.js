@@ -5,6 +5,8 @@ import { brief, count, counted } from "./format.js";
 const [WIDTH, HEIGHT] = [600, 120];
 /** A gap between samples that is longer than this, in seconds, interrupts the line. */
 const GAP = 25;
+/** How far an arrow key moves the mark, in seconds. */
+const KEY_STEP = 30;
 
 export class Chart {
   #value = element("strong");
@@ -13,22 +15,26 @@ export class Chart {
   #area = shape("path", { class: "area" });
   #line = shape("path", { class: "line" });
   #mark = shape("line", { class: "mark", y1: 0, y2: HEIGHT });
-  #picture = shape("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img" });
+  #picture = shape("svg", {
+    viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", tabindex: 0,
+  });
   #points = [];
-  #pointed; // the pointer's position from 0 to 1; undefined if it is outside
+  #pointed; // the position of the mark from 0 to 1; undefined if there is none
 
   /** @param {string} title @param {number} span  The length of the time axis in seconds. */
   constructor(title, span) {
     this.title = title;
     this.span = span;
     this.#picture.append(this.#area, this.#line, this.#mark);
-    this.#picture.addEventListener("pointermove", ({ offsetX, currentTarget }) => {
-      this.#pointed = offsetX / currentTarget.clientWidth;
+    const point = (position) => {
+      this.#pointed = position;
       this.#showValue();
-    });
-    this.#picture.addEventListener("pointerleave", () => {
-      this.#pointed = undefined;
-      this.#showValue();
+    };
+    this.#picture.addEventListener("pointermove", (event) => point(event.offsetX / event.currentTarget.clientWidth));
+    for (const name of ["pointerleave", "blur"]) this.#picture.addEventListener(name, () => point(undefined));
+    this.#picture.addEventListener("keydown", ({ key }) => {
+      const steps = { ArrowLeft: -1, ArrowRight: 1 }[key];
+      if (steps) point(Math.max(0, Math.min(1, (this.#pointed ?? 1) + (steps * KEY_STEP) / span)));
     });
     this.element = element("figure", { class: "chart panel" },
       element("figcaption", {}, element("span", {}, title), element("span", { class: "now" }, this.#value, this.#when)),
@@ -57,7 +63,7 @@ export class Chart {
     this.#showValue();
   }
 
-  /** Shows the current value, or the one under the pointer. */
+  /** Shows the current value, or the one at the mark. */
   #showValue() {
     const newest = this.#points.at(-1);
     const wanted = newest && this.#pointed !== undefined ? newest.at - (1 - this.#pointed) * this.span : undefined;

@@ -1,6 +1,6 @@
 /** Lists the clients of all nodes, and disconnects them. */
 import {
-  confirm, element, field, fill, form, hint, notify, refill, repeat, row, run, select, table, taskButton,
+  confirm, element, field, fill, form, hint, notify, refill, repeat, row, run, select, table, taskButton, wordsOf,
 } from "./elements.js";
 import { brief, bytes, count, counted, time } from "./format.js";
 import { numberOf } from "./json.js";
@@ -111,7 +111,9 @@ export function connections(root, { figures, query: given, signal }) {
     field("User", element("input", { name: "user", autocomplete: "off", value: wanted })),
     field("Address", element("input", { name: "address", autocomplete: "off", placeholder: "192.0.2.1" })),
     field("Sorted by", sorted), element("button", {}, "Find"), all);
-  sorted.addEventListener("change", () => searching.requestSubmit());
+  // A busy form ignores a submit, but the arrow keys change the order faster than the nodes answer.
+  sorted.addEventListener("change", () => find(Object.fromEntries(new FormData(searching)))
+    .catch((error) => signal.aborted || notify(wordsOf(error), "failed")));
   [all.hidden, more.hidden] = [true, true];
   fill(root, element("h2", {}, "Connections"), searching, trouble, list, row(place, more));
   run(root, show);

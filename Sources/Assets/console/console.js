@@ -4,6 +4,7 @@ import { cluster } from "./cluster.js";
 import { connections } from "./connections.js";
 import { button, element, fill, refill, run } from "./elements.js";
 import { Figures } from "./figures.js";
+import { guardFocus } from "./focus.js";
 import { groups } from "./groups.js";
 import { keep, ServingNode, tokenOfPage } from "./node.js";
 import { overview } from "./overview.js";
@@ -140,4 +141,5 @@ window.addEventListener("hashchange", () => {
   scrollTo(0, 0);
 });
 
+guardFocus(find("content"));
 connect(tokenOfPage()).catch((error) => error.code !== "CLOSED" && askLogin(reasonOf(error)));

@@ -1,4 +1,5 @@
 /** Builds the page. Data from clients is inserted only as text or attribute values, never as HTML. */
+import { keepingFocus } from "./focus.js";
 
 /** Creates an element. String children become text nodes; attributes such as `onclick` become listeners. */
 export function element(tag, attributes = {}, ...children) {
@@ -15,7 +16,8 @@ export function element(tag, attributes = {}, ...children) {
 
 /** Replaces the children of an element. */
 export function fill(parent, ...children) {
-  parent.replaceChildren(...children.flat(2).filter((each) => each !== undefined && each !== null && each !== false));
+  const present = children.flat(2).filter((each) => each !== undefined && each !== null && each !== false);
+  keepingFocus(parent, () => parent.replaceChildren(...present));
 }
 
 /**
@@ -25,16 +27,8 @@ export function fill(parent, ...children) {
 export function refill(parent, ...children) {
   // Skip this update; the next one comes soon. The button that opened a dialog must stay, to get the focus back.
   if (parent.matches(":active") || parent.contains(opener) || isSelected(parent)) return;
-  const controls = () => [...parent.querySelectorAll("a, button, summary, [tabindex]")];
-  const focused = controls().indexOf(document.activeElement);
-  const name = document.activeElement?.ariaLabel;
   const scrolled = [...parent.querySelectorAll(".scroll")].map((each) => each.scrollLeft);
   fill(parent, ...children);
-  if (focused >= 0) {
-    // Rows may have moved. Focus the same control again, or the one that is now in its place.
-    const same = name && controls().find((each) => each.ariaLabel === name);
-    (same ?? controls()[Math.min(focused, controls().length - 1)])?.focus({ preventScroll: true });
-  }
   parent.querySelectorAll(".scroll").forEach((each, index) => (each.scrollLeft = scrolled[index] ?? 0));
 }
 
@@ -117,7 +111,7 @@ let opener; // the element that had the focus before the dialog was opened
 function open(dialog) {
   opener = document.activeElement;
   dialog.addEventListener("close", () => {
-    opener = undefined;
+    if (!document.querySelector("dialog[open]:not(#login)")) opener = undefined; // the next dialog may be open already
     dialog.remove();
   });
   document.body.append(dialog);
@@ -127,18 +121,15 @@ function open(dialog) {
 /** Asks the user to confirm an action that cannot be undone. Resolves to whether they did. */
 export function confirm({ title, text, action }) {
   return new Promise((resolve) => {
-    const close = (isWanted) => {
-      resolve(isWanted);
-      dialog.close();
-    };
     const dialog = element("dialog", { class: "confirm", "aria-labelledby": "confirm-title" },
       element("h2", { id: "confirm-title" }, title),
       [text].flat().map((each) => element("p", {}, each)),
       element("div", { class: "row end" },
-        button("Cancel", () => close(false), { class: "quiet", autofocus: true }),
-        button(action, () => close(true), { class: "danger" })));
-    dialog.addEventListener("close", () => resolve(false));
+        button("Cancel", () => dialog.close(), { class: "quiet", autofocus: true }),
+        button(action, () => dialog.close("confirmed"), { class: "danger" })));
     open(dialog);
+    // Resolve only after the dialog has closed: until then, `refill` does not replace the button behind it.
+    dialog.addEventListener("close", () => resolve(dialog.returnValue === "confirmed"));
   });
 }
 
@@ -185,21 +176,17 @@ export async function run(control, task) {
     return undefined;
   } finally {
     control.removeAttribute("aria-busy");
-    // If the focused button was removed, keep keyboard users in the content.
-    if (!control.isConnected && document.activeElement === document.body) {
-      document.getElementById("content").focus({ preventScroll: true });
-    }
   }
 }
 
 /**
  * A button that runs a task, and ignores clicks until the task has ended.
  *
- * If each row of a table has such a button, `of` names the row for screen readers.
+ * If each row of a table has such a button, `of` names the row for screen readers, and lets the focus follow it.
  */
 export function taskButton(text, task, { of, ...attributes } = {}) {
   const label = of && `${text.replace("…", "")} ${of}`;
-  const made = button(text, () => run(made, task), { "aria-label": label, ...attributes });
+  const made = button(text, () => run(made, task), { "aria-label": label, "data-of": of, ...attributes });
   return made;
 }
 

@@ -39,10 +39,11 @@ export function rows(root, { node, name, signal }) {
   const read = (key) => node.ask("GET", `${path}/${encodeURIComponent(key)}`, undefined, signal);
   const find = async ({ key }) => (key ? draw([await read(key)], "One row") : show(0));
 
+  /** Returns the function that shows the result, because a form must close before its row is replaced. */
   async function write(key, text) {
     await node.ask("POST", `/api/v1/topics/${encodeURIComponent(name)}/messages`, bodyOf(text, { key, ack: "stored" }));
     notify(`${key} is ${text === "null" ? "deleted" : "written"}.`);
-    await show(0);
+    return () => show(0);
   }
 
   async function edit(key) {
@@ -56,7 +57,9 @@ export function rows(root, { node, name, signal }) {
 
   async function end(key) {
     const text = `This deletes the row ${key} on all nodes.`;
-    if (await confirm({ title: "Delete this row?", text, action: "Delete the row" })) await write(key, "null");
+    if (!(await confirm({ title: "Delete this row?", text, action: "Delete the row" }))) return;
+    const showResult = await write(key, "null");
+    await showResult();
   }
 
   fill(root,

@@ -135,7 +135,7 @@ function showPages(list, search, { node, figures }, signal) {
       && `Compared ${counted(search.seen, "topic")}. The figures are live, but the order stays until you sort again.`);
     fill(place, `${count(first + 1)} to ${count(first + shown.length)}${total}`);
     if (!back.isConnected) fill(list, note, rows, row(back, place, next));
-    fill(rows); // drop the selection and focus of the previous page, which `refill` would keep
+    fill(rows); // drop the selection of the previous page, which `refill` would keep
     draw();
     await refresh();
   }
