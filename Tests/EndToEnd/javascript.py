@@ -189,6 +189,10 @@ class Browser:
         self._ask("Page.navigate", url=url)
         self.until("document.readyState === 'complete'")
 
+    def run_first(self, source):
+        """Runs JavaScript in every new page, before the scripts of the page."""
+        self._ask("Page.addScriptToEvaluateOnNewDocument", source=source)
+
     def reload(self):
         self.run("window.isOldPage = true")
         self._ask("Page.reload")

@@ -33,6 +33,15 @@ KEEP_BLOB = """(() => {
 })()"""
 
 
+# JavaScript that delays the page's first request for the status, until the test calls `release`.
+HOLD_STATUS = """(() => {
+    const send = fetch;
+    window.fetch = async (path, options) => {
+        if (window.release || !path.includes('/status')) return send(path, options);
+        await new Promise((resolve) => (window.release = resolve));
+        return send(path, { ...options, signal: undefined });
+    };
+})()"""
 # JavaScript that finds the controls that a user can operate now. An open dialog blocks all others.
 USABLE = """((selector) => [...(document.querySelector('dialog[open]') ?? document).querySelectorAll(selector)]
     .filter((each) => each.checkVisibility() && !each.disabled))"""
@@ -838,6 +847,10 @@ def test_a_backup_can_be_restored(console, node, connect_client, browser, tmp_pa
 def test_users_without_the_right_to_monitor_see_an_explanation(login_node, browser):
     console = Console(browser, login_node)
     console.see("for people who run this cluster")
+    console.write("token", "nonsense")
+    console.press("Log in")
+    console.see("Login failed")
+    console.write("token", "")
     console.write("user", "ann")
     console.write("password", "wrong")
     console.press("Log in")
@@ -881,6 +894,24 @@ def test_a_second_login_keeps_the_current_page(guarded, connect_client, browser)
     console.see("other")
     console.await_rows(1, "console/stays")
     browser.until("!document.getElementById('login').open")
+
+
+def test_a_wrong_login_does_not_disturb_the_first_connection(guarded, browser):
+    browser.run_first(HOLD_STATUS)
+    console = Console(browser, guarded, guarded.token)
+    browser.until("window.release")
+    console.press("Log in")
+    console.write("token", "nonsense")
+    console.press("Log in")
+    browser.run("release()")
+    console.see("Login failed")
+    console.see("Nodes alive")
+    console.write("token", token("other", roles=["admin"]))
+    console.press("Log in")
+    console.see("other")
+    console.go("users")
+    console.see("read, write, create, manage on #")
+    assert browser.trouble == []
 
 
 @pytest.mark.parametrize(("width", "height"), [(390, 844), (1_280, 800)])

@@ -67,6 +67,8 @@ function askLogin(reason) {
 }
 
 async function logIn() {
+  // Otherwise this login could replace the connection on which the first section is about to be shown.
+  await firstAttempt;
   const [username, password, given] = ["user", "password", "token"].map((id) => find(id).value);
   const token = given.trim() || (await node.ask("POST", "/api/v1/auth/login", { username, password })).token;
   // After a renewed login, the page keeps its section.
@@ -142,4 +144,4 @@ window.addEventListener("hashchange", () => {
 });
 
 guardFocus(find("content"));
-connect(tokenOfPage()).catch((error) => error.code !== "CLOSED" && askLogin(reasonOf(error)));
+const firstAttempt = connect(tokenOfPage()).catch((error) => askLogin(reasonOf(error)));
