@@ -299,6 +299,49 @@ def test_the_console_reports_a_full_disk_of_another_node(troubled, topic, browse
     console.see("Everything is in order.")
 
 
+def test_the_overview_names_a_slow_reader_of_another_node(tmp_path, connect_client, browser):
+    root = token("root", roles=["admin"])
+    with Cluster(2, *auth_flags(tmp_path), token=root) as cluster:
+        publisher = connect_client(cluster[1], root)
+        publisher.create("console/flood")
+        frozen = Wire(cluster[1], buffer=4_096, token=token("fred", roles=["admin"]))
+        frozen.say("subscribe", id="s", topicName="console/flood")
+        frozen.answer("s")
+
+        def is_behind():
+            for _ in range(10):
+                publisher.publish("console/flood", "x" * 50_000)
+            return cluster[1].metric("roost_slow_consumers_total")
+
+        eventually("the reader falls behind before the page is opened", is_behind)
+        console = Console(browser, cluster[0], root)
+        console.see("Clients read too slowly: fred on node-2.")
+        console.press("Show the longest queues")
+        console.see("too slow")
+        assert console.cells()[0][0] == "fred"
+        console.go("")
+        frozen.close()
+        console.see("Everything is in order.")
+    assert browser.trouble == []
+
+
+def test_the_overview_reports_refusals_of_another_node(tmp_path, connect_client, browser):
+    root = token("root", roles=["admin"])
+    with Cluster(2, *auth_flags(tmp_path), token=root) as cluster:
+        console = Console(browser, cluster[0], root)
+        console.see("Everything is in order.")
+        eventually("every node shows its memory", lambda: [row[3][-3:] for row in console.cells()] == ["MiB"] * 2)
+        with pytest.raises(AssertionError, match="401"):
+            Wire(cluster[1], token="nonsense")
+        console.see("node-2 refused 1 connection: the token was missing, wrong or expired. Check that")
+        client = connect_client(cluster[1], token("ann", roles=["user"]))
+        for _ in range(100):
+            with pytest.raises(Refused):
+                client.ask("get-topic", topicName="console/missing")
+        console.see("node-2 refused 100 requests.")
+    assert browser.trouble == []
+
+
 def test_updates_keep_the_selected_text_and_the_focus(three, browser):
     console = Console(browser, three[0])
     console.see("node-2")
@@ -610,7 +653,9 @@ def test_an_operator_finds_out_why_users_get_no_messages(tmp_path, connect_clien
         frozen.say("subscribe", id="s", topicName="orders/eu/1")
         frozen.answer("s")
         console = Console(browser, cluster[0], root)
-        console.see("Everything is in order.")
+        console.see("subscriptions were refused: gus on node-2.")
+        console.press("Show the reason")
+        console.see("no permission to read")
 
         def ask(user):
             console.go(f"connections?user={user}")

@@ -93,6 +93,13 @@ export class Figures extends EventTarget {
     return this.#total(this.metrics, name, labels) - this.#total(this.#earlier[0] ?? this.metrics, name, labels);
   }
 
+  /** The members on which a counter has grown in the last minute, as `{name, growth}`. */
+  growthByNode(counter, labels = "") {
+    return this.members.map(({ name, metrics, earlier }) => ({
+      name, growth: metrics && earlier && this.#total(metrics, counter, labels) - this.#total(earlier, counter, labels),
+    })).filter(({ growth }) => growth > 0);
+  }
+
   /** The 99th percentile of a histogram in the last minute, in seconds; undefined if nothing was counted. */
   percentile99(name) {
     const count = this.growth(`${name}_count`);
@@ -128,7 +135,7 @@ export class Figures extends EventTarget {
       ({ ...this.#details.get(member.id), ...member, isOwn: member.id === id }));
     const hasMetrics = await this.#readMetrics(namesakes.length === 1 ? own.node : id);
     if (this.#ticks++ % PERIOD === 0 && hasMetrics) {
-      this.#earlier = [...this.#earlier, this.metrics].slice(-60 / PERIOD - 1);
+      this.#earlier = lastMinute(this.#earlier, this.metrics);
     }
     [this.own, this.members] = [own, members];
     this.#update(own);
@@ -143,8 +150,9 @@ export class Figures extends EventTarget {
       if (member.isOwn) this.#updateReporter(reporter, own);
       const { figures, delivered, problem, trouble } = reporter;
       const metrics = member.isOwn ? this.metrics : reporter.metrics;
+      const earlier = (member.isOwn ? this.#earlier : reporter.earlier)?.[0];
       Object.assign(member, {
-        figures, delivered, problem, trouble, isDrained: metrics?.get("roost_drained") === 1,
+        figures, delivered, problem, trouble, metrics, earlier, isDrained: metrics?.get("roost_drained") === 1,
         diskFree: metrics?.get("roost_disk_free_bytes"),
       });
     }
@@ -245,9 +253,13 @@ export class Figures extends EventTarget {
       const status = await this.askMember(member, "GET", STATUS, AbortSignal.timeout(TIMEOUT_MS));
       this.#updateReporter(reporter, { ...status, cpu: numberOf(status.cpu) });
       Object.assign(reporter, healthOf(status), { problem: undefined });
+      if (performance.now() >= (reporter.nextCopy ?? 0)) {
+        reporter.earlier = lastMinute(reporter.earlier ?? [], reporter.metrics);
+        reporter.nextCopy = performance.now() + PERIOD * 1_000;
+      }
     } catch (error) {
       Object.assign(reporter, {
-        figures: undefined, delivered: undefined, metrics: undefined, problem: error, trouble: "",
+        figures: undefined, delivered: undefined, metrics: undefined, earlier: undefined, problem: error, trouble: "",
       });
     } finally {
       reporter.isAsking = false;
@@ -281,6 +293,9 @@ export class Figures extends EventTarget {
     this.#details = new Map(members.map(({ id, wire, bus, tlsListen }) => [id, { wire, bus, tlsListen }]));
   }
 }
+
+/** Adds a copy of the metrics to the earlier ones, and drops those from before the last minute. */
+const lastMinute = (earlier, metrics) => [...earlier, metrics].slice(-60 / PERIOD - 1);
 
 const withNode = (path, node) => `${path}${path.includes("?") ? "&" : "?"}node=${encodeURIComponent(node)}`;
 

@@ -1,11 +1,13 @@
 /** The start page: current problems, message rates, and the state of each node. */
 import { Chart } from "./chart.js";
-import { element, facts, fill, hint, refill, table } from "./elements.js";
+import { element, facts, fill, hint, refill, repeat, table } from "./elements.js";
 import { brief, bytes, count } from "./format.js";
 import { reachable } from "./figures.js";
 import { SPAN } from "./hour.js";
 import { problemsOf, remedyOf } from "./problems.js";
 
+/** How many connections of each node are checked for problems, and how often, in milliseconds. */
+const [CHECKED, CHECK_MS] = [100, 10_000];
 const COLUMNS = [
   "Node", "State", ["Processor", "number"], ["Memory", "number"], ["Free disk", "number"],
   ["Connections", "number"], ["Deliveries/s", "number"], ["Records behind", "number"], ["Version", "number"],
@@ -20,8 +22,18 @@ export function overview(root, { figures, signal }) {
     element("div", { class: "charts" }, charts.map((chart) => chart.element)),
     element("h3", {}, "Nodes"), nodes);
 
+  let connections = [];
+  const checkConnections = async () => {
+    const answers = await figures.askAll("GET", `/api/v1/connections?sort=queue&limit=${CHECKED}`, signal);
+    connections = answers.flatMap(({ member, answer }) =>
+      answer?.connections.map((each) => ({ ...each, node: member.name })) ?? []);
+    showProblems(problems, problemsOf(figures, connections));
+  };
+  checkConnections().catch(() => {}); // the next check tries again
+  repeat(checkConnections, CHECK_MS, signal);
+
   figures.follow(() => {
-    showProblems(problems, problemsOf(figures));
+    showProblems(problems, problemsOf(figures, connections));
     const reporting = figures.members.filter((member) => member.figures).length;
     const living = figures.members.filter((member) => member.state === "alive").length;
     fill(totals, facts([

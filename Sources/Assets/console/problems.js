@@ -1,9 +1,27 @@
 /** Describes current problems and how to solve them. */
 import { addressFor } from "./figures.js";
-import { counted, time } from "./format.js";
+import { count, counted, time } from "./format.js";
 
 /** The lag, in records, from which a member is reported. */
 const LAG_LIMIT = 10_000;
+
+/** The number of refused requests a minute from which a node is reported. A few refusals are normal. */
+const REFUSED_REQUESTS_LIMIT = 100;
+/** How long a refused subscription is reported, in minutes. */
+const REFUSAL_MINUTES = 5;
+/** The number of clients that a problem names. */
+const NAMED = 3;
+
+/** Why a node refuses connections, and the remedy, by the reason in its metrics. */
+const CONNECTION_REFUSALS = [
+  ["connections", "the node was full", "Spread clients over more nodes, or raise limits.connections."],
+  ["address", "one address had too many connections",
+    "Find the client that opens so many, or raise limits.connections-per-address."],
+  ["rate", "too many clients connected at once", "Make the clients wait longer before they connect again."],
+  ["authentication", "the token was missing, wrong or expired",
+    "Check that the clients renew their tokens, and that all nodes have the secret or key that signs them."],
+  ["origin", "the web page is not trusted", "If the page is yours, add it to the setting “origins”."],
+];
 
 /** Remedies for disk problems, by a word in the reason that the node gives. */
 const DISK_REMEDIES = [
@@ -13,10 +31,16 @@ const DISK_REMEDIES = [
   [/sync/, "Check the disk, then restart the node. It fetches missing records from the other nodes."],
 ];
 
-/** @returns {{isGrave: boolean, what: string, remedy: string, link?: string[]}[]}  The most serious first. */
-export function problemsOf(figures) {
+/**
+ * @param {object[]} connections  The connections with the most queued data, each with the name of its `node`.
+ * @returns {{isGrave: boolean, what: string, remedy: string, link?: string[]}[]}  The most serious first.
+ */
+export function problemsOf(figures, connections) {
   if (figures.silentSince) return [silence(figures)];
-  const found = [...ofNode(figures), ...ofMembers(figures.members), ...ofClients(figures)];
+  const found = [
+    ...ofNode(figures), ...ofMembers(figures.members), ...ofReaders(figures, connections),
+    ...ofRefusals(figures, connections),
+  ];
   return found.sort((a, b) => b.isGrave - a.isGrave);
 }
 
@@ -116,29 +140,61 @@ function ofNode(figures) {
   return found;
 }
 
-function ofClients(figures) {
+const minor = (what, remedy, link) => ({ isGrave: false, what, remedy, link });
+
+/** The growth of a counter in the last minute, and the names of the nodes on which it has grown. */
+function growthOf(figures, counter, labels) {
+  const grown = figures.growthByNode(counter, labels);
+  return { sum: grown.reduce((sum, { growth }) => sum + growth, 0), nodes: grown.map(({ name }) => name).join(", ") };
+}
+
+/** Names the first few clients: `ann on node-1, bob on node-2 and 5 more`. */
+function namesOf(connections) {
+  const names = [...new Set(connections.map(({ user, address, id, node }) => `${user || address || id} on ${node}`))];
+  return names.slice(0, NAMED).join(", ") + (names.length > NAMED ? ` and ${count(names.length - NAMED)} more` : "");
+}
+
+function ofReaders(figures, connections) {
+  const behind = connections.filter((each) => each.behind);
+  const slow = growthOf(figures, "roost_slow_consumers_total");
+  const gaps = growthOf(figures, "roost_gaps_total");
+  const remedy = "Slow clients catch up from the log, and lose nothing within the retention of their topics. "
+    + "If it continues, check their network and their code.";
+  const link = ["Show the longest queues", "#/connections"];
+  return [
+    gaps.sum && minor(
+      `In the last minute, subscribers on ${gaps.nodes} permanently missed messages (${counted(gaps.sum, "gap")}).`,
+      "Give topics a longer retention, or look for subscribers that stay offline for long."),
+    // The counter does not grow while a client stays behind, so the connections come first.
+    behind.length ? minor(`Clients read too slowly: ${namesOf(behind)}.`, remedy, link) : slow.sum
+      && minor(`In the last minute, clients on ${slow.nodes} fell behind ${counted(slow.sum, "time")}.`, remedy, link),
+  ].filter(Boolean);
+}
+
+function ofRefusals(figures, connections) {
   const found = [];
-  const add = (what, remedy, link) => found.push({ isGrave: false, what, remedy, link });
-  const slow = figures.growth("roost_slow_consumers_total");
-  const gaps = figures.growth("roost_gaps_total");
-  const full = figures.growth("roost_websockets_refused_total", 'reason="connections"');
-  const held = figures.growth("roost_connections_held_total");
-  if (gaps) {
-    add(`In the last minute, subscribers permanently missed messages (${counted(gaps, "gap")}).`,
-      "Give topics a longer retention, or look for subscribers that stay offline for long.");
+  for (const [reason, why, remedy] of CONNECTION_REFUSALS) {
+    const { sum, nodes } = growthOf(figures, "roost_websockets_refused_total", `reason="${reason}"`);
+    if (sum) found.push(minor(`In the last minute, ${nodes} refused ${counted(sum, "connection")}: ${why}.`, remedy));
   }
-  if (slow) {
-    add(`In the last minute, ${counted(slow, "connection")} read too slowly.`,
-      "They catch up from the log and lose nothing. If it continues, check these clients.",
-      ["Show connections", "#/connections"]);
+  const isRecent = (refusal) => Date.now() - Date.parse(refusal.time) < REFUSAL_MINUTES * 60_000;
+  const refused = connections.filter(({ refusals }) => refusals?.some(isRecent));
+  if (refused.length) {
+    const { user } = refused[0];
+    found.push(minor(`In the last ${REFUSAL_MINUTES} minutes, subscriptions were refused: ${namesOf(refused)}.`,
+      "Correct the topic in the client, or the role or permission that forbids it.",
+      ["Show the reason", user ? `#/connections?${new URLSearchParams({ user })}` : "#/connections"]));
   }
-  if (full) {
-    add(`In the last minute, this node refused ${counted(full, "connection")} because it was full.`,
-      "Spread clients over more nodes, or raise limits.connections.");
+  const requests = growthOf(figures, "roost_requests_refused_total");
+  if (requests.sum >= REFUSED_REQUESTS_LIMIT) {
+    found.push(minor(`In the last minute, ${requests.nodes} refused ${counted(requests.sum, "request")}.`,
+      "Trace a topic or a user to see why.", ["Start a trace", "#/trace"]));
   }
-  if (held) {
-    add(`In the last minute, clients exceeded their rate limit ${counted(held, "time")}.`,
-      "Slow them down, or raise limits.requests-per-second.");
+  const held = growthOf(figures, "roost_connections_held_total");
+  if (held.sum) {
+    found.push(minor(
+      `In the last minute, clients on ${held.nodes} exceeded their rate limit ${counted(held.sum, "time")}.`,
+      "Slow them down, or raise limits.requests-per-second."));
   }
   return found;
 }
