@@ -4,6 +4,7 @@ clients."""
 import contextlib
 import io
 import json
+import resource
 import subprocess
 import tarfile
 import urllib.parse
@@ -340,6 +341,17 @@ def test_the_overview_reports_refusals_of_another_node(tmp_path, connect_client,
                 client.ask("get-topic", topicName="console/missing")
         console.see("node-2 refused 100 requests.")
     assert browser.trouble == []
+
+
+def test_the_overview_warns_before_a_node_runs_out_of_files(browser):
+    with Cluster(1) as cluster, contextlib.ExitStack() as wires:
+        for _ in range(200):
+            wires.callback(Wire(cluster[0]).close)
+        console = Console(browser, cluster[0])
+        console.see("Everything is in order.")
+        limit = int(cluster[0].metric("process_open_fds")) + 30
+        resource.prlimit(cluster[0].process.pid, resource.RLIMIT_NOFILE, (limit, limit))
+        console.see(f"of at most {limit} files open.")
 
 
 def test_updates_keep_the_selected_text_and_the_focus(three, browser):

@@ -5,6 +5,8 @@ import { count, counted, time } from "./format.js";
 /** The lag, in records, from which a member is reported. */
 const LAG_LIMIT = 10_000;
 
+/** The share of its limit on open files from which a node is reported, as in `roost doctor`. */
+const OPEN_FILES_LIMIT = 0.8;
 /** The number of refused requests a minute from which a node is reported. A few refusals are normal. */
 const REFUSED_REQUESTS_LIMIT = 100;
 /** How long a refused subscription is reported, in minutes. */
@@ -75,7 +77,12 @@ function ofMembers(members) {
       remedy: "Publishes that ask for “replicated” may fail. Start the others.",
     });
   }
-  for (const { name, state, isOwn, isConnected, bus, lag, trouble, isDrained } of living) {
+  for (const { name, state, isOwn, isConnected, bus, lag, trouble, isDrained, metrics } of living) {
+    const [open, limit] = ["process_open_fds", "process_max_fds"].map((each) => metrics?.get(each));
+    if (limit > 0 && open > OPEN_FILES_LIMIT * limit) {
+      found.push(minor(`${name} has ${count(open)} of at most ${count(limit)} files open.`,
+        "Each connection needs one. Raise LimitNOFILE= in the systemd unit, or spread clients over more nodes."));
+    }
     if (isDrained) {
       found.push({
         isGrave: living.every((each) => each.isDrained),
