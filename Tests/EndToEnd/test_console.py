@@ -27,7 +27,8 @@ SECTIONS = ["", "topics", "sql", "connections", "trace", "groups", "schedules", 
 
 # JavaScript that finds the visible elements. The last match is the one in front.
 VISIBLE = "((selector) => [...document.querySelectorAll(selector)].filter((each) => each.checkVisibility()))"
-CELLS = "[...document.querySelectorAll('tbody tr')].map((row) => [...row.cells].map((cell) => cell.innerText.trim()))"
+CELLS = """[...document.querySelectorAll('tbody tr:not(.note)')]
+    .map((row) => [...row.cells].map((cell) => cell.innerText.trim()))"""
 KEEP_BLOB = """(() => {
     const make = URL.createObjectURL;
     URL.createObjectURL = (blob) => make((window.saved = blob));
@@ -993,6 +994,25 @@ def test_every_section_fits_the_screen_and_names_its_controls(console, node, bro
         cut = f"{VISIBLE}('main button').filter((each) => each.getBoundingClientRect().right > window.innerWidth)"
         assert browser.run(f"{cut}.map((each) => each.textContent)") == [], place
     assert browser.trouble == []
+
+
+@pytest.mark.parametrize(("width", "height"), [(390, 844), (1_280, 800)])
+def test_a_long_refusal_has_a_wide_line_of_its_own(guarded, connect_client, browser, width, height):
+    user = f"refused-{width}"
+    with pytest.raises(Refused):
+        connect_client(guarded, token(user, roles=["unknown"])).subscribe("orders/" + "europe" * 30)
+    browser.resize(width, height)
+    console = Console(browser, guarded, guarded.token)
+    console.go(f"connections?user={user}")
+    console.see("was refused")
+    refusal, table, button = browser.run(
+        "['td .failed', '.scroll', 'td button'].map((each) => document.querySelector(each).getBoundingClientRect())"
+        ".map((box) => box.toJSON())"
+    )
+    assert refusal["width"] > 0.75 * table["width"]
+    assert refusal["right"] <= table["right"] <= width
+    assert refusal["top"] >= button["bottom"]
+    assert browser.run("((table) => table.scrollWidth <= table.clientWidth)(document.querySelector('.scroll'))")
 
 
 def test_the_skip_link_keeps_the_section(console, browser):

@@ -65,18 +65,19 @@ export function connections(root, { figures, query: given, signal }) {
   function rowOf(connection) {
     const { id, member, user, address, protocol, subscriptions, topics, queuedBytes, rate, behind } = connection;
     const others = subscriptions - topics.length;
-    const refusals = (connection.refusals ?? []).map(({ time: at, topic, reason }) =>
-      element("small", { class: "failed" }, ` ${time(at)}: “${topic}” was refused: ${reason}.`));
+    const notes = (connection.refusals ?? []).map(({ time: at, topic, reason }) =>
+      element("p", { class: "failed" }, `${time(at)}: The subscription to “${topic}” was refused: ${reason}.`));
+    if (behind) notes.unshift(element("p", { class: "failed" }, "It is too slow, and catches up from the log."));
     const name = [user || "an unnamed client", address && `at ${address}`, `on ${member.name}`, id]
       .filter(Boolean).join(", ");
     return [
       user ? traceOf(user, user) : "–",
       member.name, address ?? "–", [element("span", { class: "code" }, id), ` ${protocol}`], count(subscriptions),
-      [element("span", { class: "name" }, topics.join(", ") || "–"), others > 0 && ` and ${count(others)} more`,
-        ...refusals],
+      [element("span", { class: "name" }, topics.join(", ") || "–"), others > 0 && ` and ${count(others)} more`],
       brief(rate),
-      [bytes(queuedBytes), behind && element("small", {}, " too slow, catching up from the log")],
+      bytes(queuedBytes),
       taskButton("Disconnect", () => disconnect(connection), { class: "quiet small", of: name }),
+      notes.length > 0 && notes,
     ];
   }
 

@@ -83,7 +83,7 @@ export function select(options, attributes = {}, chosen = undefined) {
 
 /**
  * A table. A column is a title, or a title and a class; a row is a list of cells. On a phone, rows are shown as cards
- * unless `className` says otherwise.
+ * unless `className` says otherwise. A cell after the last column is a note, which gets the whole width below its row.
  */
 export function table(caption, columns, rows, className = "cards") {
   const titles = columns.map((column) => [column].flat());
@@ -91,11 +91,16 @@ export function table(caption, columns, rows, className = "cards") {
     const [title, className] = titles[index];
     return element("td", { "data-title": title, class: className }, element("div", {}, content));
   };
+  const lines = (row) => [
+    element("tr", {}, row.slice(0, titles.length).map(cell)),
+    row[titles.length]
+      && element("tr", { class: "note" }, element("td", { colspan: titles.length }, row[titles.length])),
+  ];
   return element("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": caption },
     element("table", { class: className },
       element("thead", {}, element("tr", {}, titles.map(([title, className]) =>
         element("th", { scope: "col", class: className }, title)))),
-      element("tbody", {}, rows.map((row) => element("tr", {}, row.map(cell))))));
+      element("tbody", {}, rows.flatMap(lines))));
 }
 
 /** Shows a short message that disappears after a few seconds. */
