@@ -7,7 +7,9 @@ const AUDIT = "$audit";
 const PAGE = 100;
 /** The maximum number of search results, and how often the newest actions are refreshed, in milliseconds. */
 const [FOUND, REFRESH_MS] = [500, 5_000];
-const COLUMNS = [["Time", "brief"], "User", "Address", "Action", "Object", "Outcome", ["Node", "brief"]];
+const COLUMNS = [
+  ["Time", "brief"], "User", "Address", ["Action", "brief"], "Object", "Outcome", ["Node", "brief"],
+];
 /** Characters with a special meaning in a `LIKE` pattern. */
 const PATTERN = /[%_\\]/g;
 

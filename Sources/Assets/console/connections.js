@@ -65,9 +65,11 @@ export function connections(root, { figures, query: given, signal }) {
   function rowOf(connection) {
     const { id, member, user, address, protocol, subscriptions, topics, queuedBytes, rate, behind } = connection;
     const others = subscriptions - topics.length;
-    const notes = (connection.refusals ?? []).map(({ time: at, topic, reason }) =>
-      element("p", { class: "failed" }, `${time(at)}: The subscription to “${topic}” was refused: ${reason}.`));
-    if (behind) notes.unshift(element("p", { class: "failed" }, "It is too slow, and catches up from the log."));
+    const notes = (connection.refusals ?? []).map(({ time: at, topic, reason }) => {
+      const subject = reason.includes(`"${topic}"`) ? "A subscription" : `The subscription to “${topic}”`;
+      return element("p", { class: "failed" }, `${time(at)}: ${subject} was refused: ${reason}.`);
+    });
+    if (behind) notes.unshift(element("p", { class: "failed" }, "It reads too slowly, and catches up from the log."));
     const name = [user || "an unnamed client", address && `at ${address}`, `on ${member.name}`, id]
       .filter(Boolean).join(", ");
     return [

@@ -26,7 +26,7 @@ export function time(text, withMilliseconds = false) {
   if (Number.isNaN(date.getTime())) return unknown;
   const digits = { hour: "2-digit", minute: "2-digit", second: "2-digit" };
   if (withMilliseconds) digits.fractionalSecondDigits = 3;
-  const clock = date.toLocaleTimeString([], digits);
+  const clock = date.toLocaleTimeString([], digits).replaceAll(" ", "\u00a0"); // keeps “PM” on the same line
   return date.toDateString() === new Date().toDateString() ? clock : `${date.toLocaleDateString()} ${clock}`;
 }
 

@@ -38,8 +38,8 @@ export function live(root, { node, name, signal }) {
   const input = (name, attributes) => element("input", { name, autocomplete: "off", ...attributes });
   const filters = form({ class: "row" }, follow,
     wide(field("Contains", input("text", { type: "search" }))),
-    field("Event", input("event")), field("Member", input("member", { placeholder: "colour" })),
-    field("is", input("value", { placeholder: "red" })),
+    field("Event", input("event")), field("JSON field", input("member", { placeholder: "colour" })),
+    field("equals", input("value", { placeholder: "red" })),
     element("button", {}, "Filter"), pause, button("Clear", () => fill(list), { class: "quiet" }));
   fill(root, filters, state, list);
 

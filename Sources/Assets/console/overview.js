@@ -41,7 +41,7 @@ export function overview(root, { figures, signal }) {
       ["Connections", count(figures.sum("connections"))],
       ["Subscriptions", count(figures.sum("subscriptions"))],
       ["Topics", count(figures.own.topics)],
-      ["99 % delivered here", within(figures.percentile99("roost_delivery_seconds"))],
+      ["Latency here (99 %)", within(figures.percentile99("roost_delivery_seconds"))],
     ]));
     const { samples } = figures;
     charts[0].draw(samples.map(({ at, published }) => ({ at, value: published })));

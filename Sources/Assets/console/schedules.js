@@ -37,7 +37,7 @@ export function schedules(root, { node, signal }) {
 }
 
 const whenOf = ({ cron, interval }) =>
-  cron ? element("code", { title: "In UTC" }, cron) : `every ${duration(interval / 1_000)}`;
+  cron ? [element("code", {}, cron), element("small", {}, " UTC")] : `every ${duration(interval / 1_000)}`;
 
 const doesOf = ({ query, publish }) => query
   ? ["runs ", element("code", {}, query.sql)]

@@ -21,7 +21,7 @@ const NOTES = {
 export function trace(root, { node, name, query, signal }) {
   const state = hint();
   const notes = element("ul", { "aria-label": "Other events" });
-  const subscribers = element("div");
+  const subscribers = element("div", { class: "stack" });
   const log = { role: "log", "aria-live": "off", "aria-label": "The newest first" };
   const messages = element("div", { class: "messages", ...log });
   let ending; // stops the previous trace
@@ -110,7 +110,8 @@ class View {
     const client = clientOf(event);
     this.#standing.set(client, event);
     const rows = [...this.#standing.values()].map((each) => rowOf(each, each.outcome === "sent" && "yes"));
-    fill(this.#places.subscribers, table("Current subscribers", COLUMNS, rows));
+    const title = "Current subscribers";
+    fill(this.#places.subscribers, element("h3", {}, title), table(title, COLUMNS, rows));
     if (event.outcome !== "unreachable") return;
     // Nobody will learn any more whether the client has read these messages.
     for (const message of this.#messages.values()) {
@@ -177,6 +178,6 @@ function rowOf({ user, node, connection, protocol, outcome, reason, since, queue
   const place = connection && element("a", { href: `#/connections?${new URLSearchParams({ user })}` }, connection);
   return [
     user || "–", node ?? "–", connection ? [place, ` ${protocol}`] : "–", result || (OUTCOMES[outcome] ?? outcome),
-    details.filter(Boolean).join("; "),
+    details.filter(Boolean).join("; ") || "–",
   ];
 }
