@@ -103,9 +103,9 @@ extension Log {
     ) {
         segments[number].add(record, sequence: sequence)
         vector.advance(record.origin, record.slot, to: record.position)
-        // A node accepts a record only after it has the system records (changes to topics and members) that the record
-        // depends on. These are the origin's system records up to `record.seen`. So count them as received, even if
-        // some of them are damaged now.
+        // This record depends on its writer's system records (changes to topics and members) up to `record.seen`. The
+        // node accepted the record, so it must have had those system records. Count them as received, even if some of
+        // them are damaged now.
         if record.position > 0 { vector.advance(record.origin, .system, to: record.seen) }
         epochs.observe(record.origin, at: record.time)
         switch record.body {
@@ -204,7 +204,8 @@ extension Log {
     mutating func dropEnded(_ name: TopicName) {
         let ended = registry.ended(name)
         guard ended > 0 else { return }
-        // Check only recent generations. The indexes of older ones were dropped by earlier deletions.
+        // Check only the topic's recent generations (a topic gets a new generation each time it is created). The
+        // indexes of older generations were dropped when those generations were deleted.
         for generation in (ended > 64 ? ended - 64 : 0)...ended {
             let key = TopicGeneration(name: name, generation: generation)
             guard let index = topics.removeValue(forKey: key) else { continue }

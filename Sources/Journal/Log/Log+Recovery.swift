@@ -144,8 +144,9 @@ struct Recovery {
 
     mutating func trimRecent() {
         if let now {
-            // Measure the window from the newest message instead of from `now`. Otherwise, if the clock is ahead, the
-            // messages published just before the restart would seem too old, and their ids would be discarded.
+            // Measure the duplicate window back from the newest message, not from `now`. If the clock has jumped ahead,
+            // the messages published just before the restart would otherwise seem too old, and their ids would be
+            // discarded.
             let newest = recovered.recent.lazy.map(\.time.wall).filter { $0 <= now }.max() ?? now
             let oldest = (newest - log.settings.duplicateWindow).milliseconds
             recovered.recent.removeAll { $0.time.wall.milliseconds < oldest }

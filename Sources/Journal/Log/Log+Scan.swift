@@ -3,8 +3,8 @@ import Model
 /// The state of one scan.
 private struct ScanProgress {
     var chunk: JournalChunk
-    /// For each of the origin's journals, the position that the scan has reached. The array index is the journal's slot
-    /// (hash bucket of topics).
+    /// How far the scan has read in each slot (hash bucket of topics): the position of the last record. The array index
+    /// is the slot.
     var positions: [UInt64]
     /// The segment in which the scan found new damage. The scan's result ends before the damage.
     var suspect: UInt32?

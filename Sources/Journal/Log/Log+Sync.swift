@@ -12,7 +12,7 @@ package struct SyncTicket: Sendable {
     package func perform(on storage: any Storage) throws(StorageError) {
         if directory { try storage.syncDirectory() }
         for file in files {
-            // Ignore a missing file. It was fully synced before it was deleted.
+            // A file that no longer exists needs no sync: it was fully synced before it was deleted.
             do { try storage.sync(file) } catch StorageError.missing {}
         }
     }

@@ -11,11 +11,11 @@ package struct Log: Sendable {
     var segments = Segments()
     var topics = CompactDictionary<TopicGeneration, MessageIndex>()
     var cache = RecordCache()
-    /// The empty index that every disk topic starts with. A topic shares the memory of this index until its own index
-    /// changes.
+    /// The empty index that every disk topic starts with. To save memory, all topics share it until their first change
+    /// (copy on write).
     var emptyIndex: MessageIndex
-    /// Finds where the recent messages with an id begin in the log, so that a restart does not have to read the whole
-    /// log.
+    /// An index that tells where in the log the recent messages with a message id begin. With it, a restart does not
+    /// have to read the whole log.
     var recentIDs = MessageIDTimeIndex()
     var ringUsage = RingUsage()
     /// The registry (topics, members and schedules) that results from applying all records in the log.

@@ -9,16 +9,17 @@ package struct Segment: Sendable {
     package let firstSequence: UInt64
     package let name: String
     package var size: Int
-    /// The bytes of frames whose messages are still retained.
+    /// The total size of the retained messages in this segment, in bytes on disk.
     package var liveBytes = 0
     /// The total size of the system records (changes to topics and members) in bytes. The segment can be deleted even
     /// if it has such records, because a checkpoint preserves their effect.
     var systemBytes = 0
     var lastSequence: UInt64 = 0
     private(set) var recordCount = 0
-    /// The highest position of each journal in this segment.
+    /// For each journal (the records of one process for one group of topics), the highest position in this segment.
     private(set) var positions = VersionVector()
-    /// The lowest position of each journal in this segment; 0 for none.
+    /// For each journal (the records of one process for one group of topics), the lowest position in this segment; 0
+    /// for none.
     private(set) var firstPositions = VersionVector()
     /// A sparse index with one entry per 64 KiB of the file. An entry holds a batch's first local sequence number and
     /// its file position.
@@ -27,8 +28,8 @@ package struct Segment: Sendable {
     var holes: [Range<Int>] = []
     /// Whether the segment was rewritten. Its header then contains its length.
     var isRewritten = false
-    /// How many times this process has replaced the file. If this number changes while another thread reads the file,
-    /// the result of that read is invalid.
+    /// How many times this process has replaced the segment's file. If the number changes while another thread is
+    /// reading the file, that thread's result is invalid.
     var revision = 0
 
     static let markInterval = 64 << 10

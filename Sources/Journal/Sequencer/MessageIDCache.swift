@@ -11,8 +11,8 @@ struct MessageIDCache {
     private struct Known {
         var receipt: Receipt
         let arrival: HybridTime
-        /// The local sequence number of this node's own copy of the message; nil if there is none. Such a copy can
-        /// exist only if another origin (a process of a node) published the message first.
+        /// If another process published the message first and this node then stored a copy, the local sequence number
+        /// of that copy. Otherwise nil.
         var duplicate: UInt64?
     }
 
@@ -52,8 +52,8 @@ struct MessageIDCache {
     /// Whether two times are close enough to belong to copies of the same message.
     func isNear(_ time: HybridTime, _ other: HybridTime) -> Bool { time.isWithin(settings.window, of: other) }
 
-    /// The local sequence number of this node's own copy of a message that another origin (a process of a node)
-    /// published first; nil if there is no such copy.
+    /// If another process published a message first and this node then stored a copy, returns the local sequence number
+    /// of that copy. Otherwise returns nil.
     func duplicate(of key: RepeatKey) -> UInt64? { messages[key]?.duplicate }
 
     mutating func setDuplicate(of key: RepeatKey, sequence: UInt64) { messages[key]?.duplicate = sequence }

@@ -7,7 +7,7 @@ struct RowHeads: Sendable {
     private var tables: [TopicGeneration: [String: RowHead]]
     /// The number of rows, including deleted ones.
     private(set) var count: Int
-    /// The maximum number of rows. Publishers can exceed it by a small reserve: see ``SequencerSettings/rows``.
+    /// The maximum number of rows. Publishers can exceed it by a limited amount: see ``SequencerSettings/rows``.
     private let limit: Int
     /// How many rows each publisher has added above the limit. The counts start at zero after a restart, because the
     /// log's index does not store who published a row.
@@ -30,8 +30,8 @@ struct RowHeads: Sendable {
 
     /// Checks the publisher's rights and creates the next version of a row.
     ///
-    /// - Parameter isRepeat: whether another origin has already published the same message. If so, this copy must not
-    ///   replace the original.
+    /// - Parameter isRepeat: whether the same message was already published through another process. If so, the new
+    ///   version must not replace the version that the original message created.
     func version(
         of draft: Draft, in table: TopicGeneration, isRepeat: Bool
     ) -> Result<Change, SequencerRefusal> {
@@ -48,8 +48,8 @@ struct RowHeads: Sendable {
         guard known != nil || hasRoom(for: draft) else { return .failure(.rowLimit(limit)) }
         let readers: RowReaders?
         switch wish.readers {
-        // A deletion carries the row's last value to subscribers. Keep the row's list of allowed readers, so that
-        // nobody else can see that value.
+        // A deletion carries the row's last value to subscribers. Keep the row's list of allowed readers, so that only
+        // these readers see the value.
         case _ where isEnd: readers = known?.readers
         case .changed(let given): readers = given
         case .kept: readers = event == .create ? nil : known?.readers
@@ -61,8 +61,8 @@ struct RowHeads: Sendable {
     }
 
     private func hasRoom(for draft: Draft) -> Bool {
-        // The row limit does not apply to `$consumers`, which has a limit of its own. If it did apply, one user could
-        // fill the tables and so prevent all other users from storing their sessions.
+        // The row limit does not apply to `$consumers`, the table of durable consumers, which has a limit of its own.
+        // Otherwise one user could fill the other tables, and no other user could store a session.
         count < limit || draft.topic == .consumers
             || count - limit < reserve(beyond: limit, forUserWith: reserveUse[draft.publisher, default: 0])
     }

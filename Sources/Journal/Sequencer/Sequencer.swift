@@ -7,11 +7,12 @@ import Model
 /// same lock, the caller passes the batch to all event loops, the log thread and the control plane, so that all of them
 /// see the same order.
 package struct Sequencer: Sendable {
-    /// This node in its current epoch.
+    /// Identifies this process as the writer of records: the node's id and its current epoch.
     package let origin: Origin
     /// The last assigned local sequence number.
     package private(set) var sequence: UInt64
-    /// The last position of every journal on this node, including records that are not synced yet.
+    /// The last position that this node has in every journal (the records of one process for one group of topics).
+    /// Includes records that are not synced yet.
     package private(set) var vector: VersionVector
     /// The topics and members that this node knows.
     package private(set) var registry: Registry
@@ -41,7 +42,7 @@ package struct Sequencer: Sendable {
         }
     }
 
-    /// The last time that was assigned, or received from a peer.
+    /// The latest timestamp that this node has assigned or has received from a peer.
     package var time: HybridTime { clock.last }
 
     /// The number of known table rows, including deleted ones.
@@ -73,7 +74,7 @@ package struct Sequencer: Sendable {
         clockOffsets.learn(clock, of: node, at: wall)
     }
 
-    /// The last position in one of this node's own journals. `slot` selects the journal.
+    /// The position of the last record that this process has written in a slot (hash bucket of topics).
     package func head(of slot: Slot) -> UInt64 { vector[origin, slot] }
 
     // MARK: This node's own records
@@ -129,12 +130,12 @@ package struct Sequencer: Sendable {
     /// Finds the earlier message of which the draft is a duplicate.
     private func find(_ key: RepeatKey, _ draft: Draft, at time: HybridTime) -> Receipt? {
         if let known = recent.find(key, near: time) { return known }
-        // The timestamps may be far apart only because one node's clock is wrong. Try the arrival time instead.
+        // A duplicate can have a very different timestamp if one node's clock is wrong. So also search by arrival time.
         guard let known = recent.find(key, arrivedNear: time) else { return nil }
         if known.time > time {
-            // The original's timestamp is in the future. A stored copy would inherit that timestamp, and after a
-            // restart this node's clock would jump forward to it. So if the draft must be stored as a record of its
-            // own, treat it as a new message and not as a copy.
+            // The original message has a timestamp in the future. A stored copy would inherit that timestamp, and after
+            // a restart this node's clock would jump forward to it. So if the draft must be stored, treat it as a new
+            // message and not as a copy.
             return draft.needsOwnRecord ? nil : known
         }
         let written = clockOffsets.localTime(of: known.time, from: known.partition.origin)
@@ -143,8 +144,9 @@ package struct Sequencer: Sendable {
 
     /// Chooses the timestamp for this node's own copy of a message.
     ///
-    /// Nodes recognize two messages as copies only if their timestamps are close. The copy gets the current time if
-    /// that is close enough to the original's timestamp. Otherwise it gets the original's timestamp plus one tick.
+    /// Nodes recognize two messages as copies only if their timestamps are close. So the copy gets the current time
+    /// only if that time is close to the original's timestamp. Otherwise it gets the original's timestamp plus one
+    /// tick.
     private func timeOfCopy(of known: Receipt, at time: HybridTime) -> HybridTime {
         recent.isNear(known.time, time) ? time : HybridTime(rawValue: known.time.rawValue.addingWithSaturation(1))
     }
@@ -214,8 +216,8 @@ package struct Sequencer: Sendable {
         append(.schedule(change), slot: .system, durability: .disk, time: time, into: &batch)
     }
 
-    /// Sequences a purge record, which turns purging on. Every node then permanently forgets the names of deleted
-    /// topics, including topics that are deleted later. Does nothing if purging is already on.
+    /// Sequences a purge record, which makes every node permanently forget the names of deleted topics. This also
+    /// applies to topics that are deleted later. Does nothing if purging is already on.
     package mutating func purge(at wall: WallTime, into batch: inout [Sequenced]) {
         guard !registry.isPurged else { return }
         let time = clock.next(at: wall)
@@ -279,8 +281,8 @@ package struct Sequencer: Sendable {
         if record.position == 0 { return admitWithoutPosition(record, at: wall, into: &batch) }
         let held = vector[record.origin, record.slot]
         guard record.position > held else {
-            // This node has seen the position before, but the record may have been damaged at startup and repaired
-            // since. If the record is a table row, merge it, so that the row's next version is based on it.
+            // This node has seen this record before. But the stored record may have been damaged at startup, and then
+            // repaired. So if it is a table row, merge it again: the row's next version must be based on it.
             _ = mergeRow(record)
             return .known
         }
@@ -403,7 +405,7 @@ package struct Sequencer: Sendable {
         case earlierCopy
     }
 
-    /// Updates the topic's last offsets and the known message ids. Returns whether the message is delivered.
+    /// Updates the topic's last offsets and the known message ids. Returns whether the message should be delivered.
     private mutating func register(_ message: Message, of record: Record, at wall: WallTime) -> Visibility {
         if message.generation <= registry.ended(message.topic) { return .hidden }
         let partition = record.partition(of: message)
@@ -412,7 +414,8 @@ package struct Sequencer: Sendable {
         if let expiry = message.expiry, expiry <= wall { return .hidden }
         guard let key = RepeatKey(message) else { return .shown }
         if let known = recent.find(key, near: record.time), known.partition.generation >= message.generation {
-            // A copy from an older generation of the topic is always hidden, whatever its timestamp.
+            // A duplicate that belongs to an older generation of the topic (before the topic was deleted and created
+            // again) is always hidden, whatever its timestamp.
             let isEarlier = record.time < known.time && known.partition.generation == message.generation
             return isEarlier ? .earlierCopy : .hidden
         }
@@ -445,8 +448,9 @@ package struct Sequencer: Sendable {
 }
 
 extension Receipt {
-    /// The receipt for a duplicate. The publisher's acknowledgement waits for the record with the local sequence number
-    /// `sequence`.
+    /// Converts the receipt of an original message to the receipt of its duplicate. The publisher gets its
+    /// acknowledgement only when the record with the local sequence number `sequence` has reached the requested ack
+    /// level.
     fileprivate func asRepeat(sequence: UInt64) -> Receipt {
         Receipt(partition: partition, offset: offset, time: time, sequence: sequence, isRepeat: true)
     }

@@ -6,7 +6,7 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case topicExists
     /// The topic is a table, but the message is not a row.
     case notAStream
-    /// The table's permissions or the row's readers do not allow this change.
+    /// The table's permissions, or the row's list of allowed readers, forbid this change.
     case rowForbidden(RowEvent)
     /// The row to delete does not exist.
     case rowUnknown
@@ -16,9 +16,9 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
 
 /// What happened to a peer's record.
 package enum Admission: Equatable, Sendable {
-    /// It was sequenced.
+    /// The record was accepted and got a local sequence number.
     case taken
-    /// This node already has it, or its topic no longer exists.
+    /// This node already has the record, or the record's topic no longer exists.
     case known
     /// Earlier records are missing. The peer must send those first, then resend this record.
     case early

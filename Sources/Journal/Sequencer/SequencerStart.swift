@@ -2,7 +2,8 @@ import Model
 
 /// The initial state of a sequencer, usually from the recovered log.
 package struct SequencerStart: Sendable {
-    /// This node in its current epoch. The epoch must already be synced.
+    /// Identifies this process as the writer of records: the node's id and its current epoch. The epoch must already be
+    /// synced to disk.
     package var origin: Origin
     /// The last assigned local sequence number.
     package var sequence: UInt64
@@ -10,7 +11,7 @@ package struct SequencerStart: Sendable {
     package var registry: Registry
     /// The last offset of every partition, by topic and generation.
     package var heads = CompactDictionary<TopicGeneration, Heads>()
-    /// The latest time of this node's own records, from all its epochs.
+    /// The latest timestamp of any record that this node has written, including records from before earlier restarts.
     package var time: HybridTime
     /// The messages that have an id and are within the duplicate window, oldest first.
     package var recent: [RecentMessage]
@@ -78,10 +79,10 @@ package struct SequencerSettings: Sendable {
     package var window: Duration = .seconds(300)
     /// The maximum number of message ids to remember. The oldest are dropped first.
     package var capacity = 1_000_000
-    /// The limit on table rows on this node, including deleted rows. It does not apply to `$consumers`.
+    /// The maximum number of table rows on this node, including deleted rows. It does not apply to `$consumers`.
     ///
-    /// A reserve above the limit keeps one user from blocking all others. With the default limit of 1,000,000 rows, the
-    /// reserve is 250,000 rows (25%), and one user can add at most 50,000 of them (5% of the limit).
+    /// One user who fills the tables must not block all other users. So the limit can be exceeded by 25%, but each user
+    /// can add only 5%. With the default of 1,000,000 rows, that is 250,000 extra rows in total, and 50,000 per user.
     package var rows = 1_000_000
 
     package init() {}

@@ -50,7 +50,8 @@ package struct CompactionTicket: Sendable {
             case nil: break
             }
         } catch StorageError.full {
-            // Segments without retained messages are still deleted. That may free enough space for the next attempt.
+            // The rewrite has failed, but segments without retained messages are still deleted. That may free enough
+            // space for the next attempt.
             outcome.lacksRoom = true
         }
     }

@@ -89,8 +89,8 @@ extension Log {
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
-        // Keep the mark that says that the directory needs a sync. A second sync may start now and finish before this
-        // one. The second sync would then report everything as durable, so it must sync the directory too.
+        // Do not clear `isDirectoryDirty` here. Another sync may start now and finish before this one. That sync would
+        // then report everything as durable, so it must sync the directory too.
         let sync = syncTicket()
         return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)).encode())
     }
@@ -130,7 +130,7 @@ extension Log {
             let isLive =
                 topics[location.topic]?.move(
                     location.partition, sequence: location.sequence, to: location.position, size: location.size)
-            // The message was dropped after the ticket was created.
+            // The message was dropped while the segment was being rewritten.
             if isLive != true { segments[number].liveBytes -= location.size }
         }
         return true

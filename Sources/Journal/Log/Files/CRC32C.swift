@@ -21,7 +21,7 @@ package enum CRC32C {
         bytes.withUnsafeBytes { checksum($0) }
     }
 
-    /// The checksum of `bytes`, continuing from the checksum of the preceding bytes.
+    /// The checksum of `bytes`. To compute a checksum in several steps, pass the result of the last step as `previous`.
     static func checksum(_ bytes: UnsafeRawBufferPointer, after previous: UInt32 = 0) -> UInt32 {
         tables.withUnsafeBufferPointer { tables in
             var value = ~previous

@@ -42,8 +42,8 @@ extension Log {
             \.number)
     }
 
-    /// Writes the file that stores the lengths of the closed segments. `draft` is a rewritten segment, and the file
-    /// gets its new length. Call this method before `draft` replaces the old segment file.
+    /// Writes the file that stores the lengths of the closed segments, with the new length of the rewritten segment
+    /// `draft`. Call this method before `draft` replaces the old segment file.
     mutating func writeLengths(with draft: Segment) throws(StorageError) {
         var known = SegmentLengths()
         for number in closedSegments { known.lengths[segments[number].firstSequence] = segments[number].size }

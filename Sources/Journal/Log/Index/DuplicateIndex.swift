@@ -35,7 +35,7 @@ struct DuplicateIndex: Sendable {
     private var groups: [UInt64: [Copy]] = [:]
     /// Compact storage for the common case: keys that have only ever had one copy. These keys are not in `groups`.
     private var singles = SingleCopies()
-    /// Maps a copy's local sequence number to its key, for messages with more than one copy.
+    /// For messages that are stored more than once: maps the local sequence number of each copy to the message's key.
     private var several: [UInt64: UInt64] = [:]
 
     /// The number of keys that use memory. ``prune(where:)`` frees those that are no longer needed.
@@ -94,7 +94,7 @@ struct DuplicateIndex: Sendable {
         return Self.updates(on: copies[Self.cluster(around: index, in: copies, window)])
     }
 
-    /// Forgets messages that have no duplicates and are no longer retained.
+    /// Removes the messages that were stored only once and that the log has since dropped.
     mutating func prune(where isRetained: (Copy) -> Bool) {
         singles = singles.compactMap { isRetained($0) ? $0 : nil }
         for (key, copies) in groups {
@@ -126,7 +126,7 @@ struct DuplicateIndex: Sendable {
         }
     }
 
-    /// Returns the index range of all copies of one message. `index` points to any one of these copies.
+    /// Finds all copies of the same message as `copies[index]`, and returns the range of their indices.
     private static func cluster(around index: Int, in copies: [Copy], _ window: Duration) -> Range<Int> {
         var (low, high) = (index, index + 1)
         while low > 0, copies[low - 1].time.isWithin(window, of: copies[low].time) { low -= 1 }
@@ -166,7 +166,7 @@ extension DuplicateIndex {
         }
     }
 
-    /// - Parameter origins: the origin of each partition, by number.
+    /// - Parameter origins: for each partition number, the process (origin) that wrote the partition's messages.
     init(from reader: inout ByteReader, origins: [Origin]) throws(FormatError) {
         singles = try SingleCopies(from: &reader, partitions: origins.count)
         let count = try reader.count(upTo: reader.remaining)

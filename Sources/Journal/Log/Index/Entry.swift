@@ -46,15 +46,15 @@ extension Entry {
 }
 
 extension Entry: Packable {
-    /// The columns that searches filter on. A search skips a whole ``PackedBlock`` if the wanted value is outside the
+    /// The columns that are used in searches. A search skips a whole ``PackedBlock`` if the wanted value is outside the
     /// block's range for that column.
     enum Column {
         static let expiry = 4
         static let segment = 5
     }
 
-    /// The allowed range for each column that has one. These columns are the sequence number, the offset, and the
-    /// fields that have only 32 or 8 bits.
+    /// The valid ranges of the columns, used to check a file. Only some columns are checked: the sequence number, the
+    /// offset, and the fields that have 32 or 8 bits.
     static let validColumns: [ValidColumn] =
         [(0, 1..<ByteReader.ordinalLimit), (3, 1..<ByteReader.ordinalLimit), (9, 0..<256)]
         + (5...8).map { (column: Int) -> ValidColumn in (column, 0..<0x1_0000_0000) }

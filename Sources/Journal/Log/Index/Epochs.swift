@@ -7,7 +7,7 @@ package struct Epochs: Sendable {
     private var newest: [NodeID: Epoch] = [:]
     /// The time of the newest record of each origin.
     package private(set) var lastTimes: [Origin: HybridTime] = [:]
-    /// The highest forgotten epoch of each node.
+    /// For each node, the newest epoch (process of the node) that the log has removed from its indexes.
     package private(set) var forgotten: [NodeID: Epoch]
 
     package init(forgotten: [NodeID: Epoch] = [:]) {
@@ -25,8 +25,8 @@ package struct Epochs: Sendable {
         if newest[origin.node].map({ $0 < origin.epoch }) ?? true { newest[origin.node] = origin.epoch }
     }
 
-    /// The ended epochs whose last record is older than `oldest`, in no particular order. An epoch has ended if its
-    /// node has a newer one.
+    /// The ended epochs (past processes of nodes) whose last record is older than `oldest`, in no particular order. An
+    /// epoch has ended if its node has started a newer epoch.
     package func ended(before oldest: WallTime) -> [Origin] {
         lastTimes.filter { origin, time in
             time.wall.milliseconds < oldest.milliseconds && newest[origin.node].map { origin.epoch < $0 } ?? false

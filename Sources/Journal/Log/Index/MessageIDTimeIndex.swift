@@ -1,7 +1,7 @@
 import Model
 
-/// Maps times to local sequence numbers, for messages with an id. After a restart, the log uses this index to skip to
-/// the messages that are still within the duplicate window.
+/// For messages that have a message id, maps a time to a place in the log (a local sequence number). After a restart,
+/// the log uses this index to skip to the messages that are still within the duplicate window.
 struct MessageIDTimeIndex: Sendable {
     /// The length of the time interval that one entry of `marks` covers, in milliseconds.
     private static let interval: Int64 = 10_000
@@ -9,7 +9,7 @@ struct MessageIDTimeIndex: Sendable {
     /// memory if messages have wrong times.
     private static let limit = 1_024
 
-    /// The first local sequence number in each interval.
+    /// For each time interval, the local sequence number of its first message.
     private var marks: [Int64: UInt64] = [:]
     private var last: Int64?
 

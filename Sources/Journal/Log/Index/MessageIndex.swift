@@ -9,8 +9,8 @@ struct MessageIndex: Sendable {
     private(set) var bytes: UInt64 = 0
     private var extras: Boxed<Extras>
 
-    /// Fields that many topics never change. To save memory, such topics all share one instance, which belongs to
-    /// ``Log/emptyIndex``.
+    /// Rarely used fields. To save memory, all topics that have never changed these fields share one instance, which
+    /// belongs to ``Log/emptyIndex``.
     private struct Extras {
         let deduplication: Deduplication
         /// Maps a partition to its index in `partitions`. The first `searchedCount` partitions are not in this
@@ -22,7 +22,7 @@ struct MessageIndex: Sendable {
         var ring: RecordBuffer?
     }
 
-    /// The number of partitions at the start of `partitions` that are found by linear search.
+    /// How many partitions are found by linear search. They are the first elements of `partitions`.
     private static let searchedCount = 4
 
     var deduplication: Deduplication { extras.value.deduplication }
@@ -286,7 +286,8 @@ struct MessageIndex: Sendable {
         }
     }
 
-    /// The partition whose first message has the lowest local sequence number.
+    /// The number of the partition that holds the topic's earliest retained message, in the order of arrival on this
+    /// node.
     private func firstArrived() -> Int? {
         if partitions.count == 1 { return count > 0 ? 0 : nil }
         var first: Int?
@@ -405,7 +406,7 @@ struct MessageIndex: Sendable {
         partitions = SmallArray()
         extras.value.numbers = [:]
         for partition in kept { restore(partition) }
-        // The other indexes refer to partitions by number.
+        // The partitions have new numbers now. Update the indexes that refer to partitions by number.
         var renumbering: [Int: Int] = [:]
         for (old, partition) in before.enumerated() { renumbering[old] = number(known: partition) }
         extras.value.duplicates.renumber(renumbering)

@@ -10,10 +10,11 @@ package struct PackedList<Element: Packable>: RandomAccessCollection, Sendable {
     /// The maximum number of elements in a block.
     private static var blockSize: Int { 128 }
 
-    /// The compressed blocks, each with the range of element numbers that it holds. Numbers differ from indices: when
-    /// the first element of the list is removed, all indices shift, but the numbers stay the same.
+    /// The compressed blocks, each with the numbers of the elements that it holds. An element's number is not its
+    /// index: when the first element of the list is removed, all indices shift, but the numbers stay the same.
     private var blocks = Deque<(numbers: Range<Int>, rows: PackedBlock)>()
-    /// The numbers of the elements that are in blocks. The first block may also contain removed elements.
+    /// The range of element numbers that the compressed blocks hold. The first block may also contain elements that
+    /// have been removed from the list.
     private var packed = 0..<0
     /// The newest elements, which are not compressed yet.
     private var tail = SmallArray<Element>()

@@ -33,7 +33,7 @@ struct PartitionIndex: Sendable {
         set { storage[index] = newValue }
     }
 
-    /// Appends an entry. Returns false if the partition has already reached the entry's offset.
+    /// Appends an entry. Returns false if its offset is not higher than that of the last entry.
     mutating func append(_ entry: Entry, holeAfter: UInt64?) -> Bool {
         let previous = storage.last
         let last = previous?.offset ?? droppedThrough
@@ -114,7 +114,7 @@ struct PartitionIndex: Sendable {
     /// Removes and returns the entries at the given indices, which must ascend.
     mutating func remove(at indices: [Int]) -> [Entry] {
         let removed = indices.map { storage[$0] }
-        // Treat the entries that are removed from the start of the list as dropped by retention.
+        // If entries are removed from the start of the list, treat them as if retention had dropped them.
         let leading = indices.indices.first { indices[$0] != $0 } ?? indices.count
         for _ in 0..<leading { _ = removeFirst() }
         storage.remove(at: indices.dropFirst(leading).map { $0 - leading })

@@ -2,7 +2,7 @@ import DequeModule
 
 /// The total memory used by the ring buffers of all memory topics, and the arrival order of their messages.
 package struct RingUsage: Sendable {
-    /// A message in a ring buffer. The message may have been dropped since.
+    /// Identifies a message that was added to a ring buffer. The ring buffer may have dropped the message by now.
     package struct Arrival: Sendable, Equatable {
         package let key: TopicGeneration
         package let sequence: UInt64

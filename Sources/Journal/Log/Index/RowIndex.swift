@@ -51,8 +51,8 @@ struct RowIndex: Sendable {
         return ready.map { Location(partition: $0.value.partition, sequence: $0.key) }
     }
 
-    /// Whether a newer version has replaced the row version at `sequence`. Only versions up to the local sequence
-    /// number `through` are considered.
+    /// Whether the row version with the local sequence number `sequence` has been replaced. Only a replacement with a
+    /// local sequence number up to `through` counts.
     func isSuperseded(_ sequence: UInt64, by through: UInt64) -> Bool {
         superseded[sequence].map { $0.by <= through } ?? false
     }

@@ -6,8 +6,8 @@ struct HistoryReader {
     private let start: Cursor?
     private let now: WallTime
     private var limits: PageLimits
-    /// The index of the next message to read in each partition. When reading backward, the next message is the one just
-    /// before this index.
+    /// For each partition, the index of the next message to read. When the reader goes backward, the next message is at
+    /// this index minus 1.
     private var next: [Int]
     private let end: [Int]
     private var begin: [Int] = []
@@ -68,7 +68,7 @@ struct HistoryReader {
             next = end
         }
         for (number, partition) in topic.partitions.enumerated() {
-            // If no retained message follows, the reader has reached the partition's head.
+            // If the partition has no more retained messages, move the cursor to the partition's last known offset.
             let isAtEnd = next[number] == partition.count
             page.cursor.advance(partition.partition, to: isAtEnd ? partition.head : partition[next[number]].offset - 1)
         }

@@ -1,7 +1,7 @@
 import Model
 
 extension Log {
-    /// Returns the converter between a topic's message numbers and cursors; nil if the read does not ask for message
+    /// Returns a converter between the topic's message numbers and cursors. Returns nil if `read` does not use message
     /// numbers.
     func numbers(for read: TopicRead, in topic: MessageIndex) -> MessageNumbers? {
         read.numberedHeads.map { MessageNumbers(topic: topic, heads: $0, epochs: epochs) }

@@ -16,8 +16,8 @@ extension Log {
         try ticket(for: read, at: now, defersDiskReads: false)?.perform(on: storage)
     }
 
-    /// Like ``read(_:at:)``, but does not read from the disk. It returns a ticket, which the caller uses to do the disk
-    /// reads.
+    /// Like ``read(_:at:)``, but does not read from the disk. Instead, it returns a ticket that describes the disk
+    /// reads, and the caller performs them.
     package mutating func beginRead(_ read: TopicRead, at now: WallTime) throws(StorageError) -> PageTicket? {
         try ticket(for: read, at: now, defersDiskReads: true)
     }
@@ -28,7 +28,8 @@ extension Log {
         let key = TopicGeneration(name: read.topic, generation: read.generation)
         guard !isAhead(read) else { return nil }
         enforceRetention(on: key, at: now)
-        // Work on a local copy while reading the page, so that newly found damage is stored once at the end.
+        // Read the page from a local copy of the topic's index. Any damage that the read finds is stored in one step at
+        // the end.
         var topic = topics[key] ?? emptyIndex
         var page: TopicPage
         var damaged: [(partition: Int, sequence: UInt64)] = []
@@ -89,7 +90,7 @@ extension Log {
             start: start)
     }
 
-    /// Whether the page may lack messages that are damaged and can still be repaired.
+    /// Whether messages may be missing from the page because they are damaged and still waiting for repair.
     private func isLacking(_ ticket: PageTicket, of read: TopicRead) -> Bool {
         if case .row = read.mode { return ticket.items.isEmpty }
         return ticket.page.gaps.contains { $0.reason == .lost }
@@ -109,25 +110,27 @@ extension Log {
             guard partition.generation == generation, topic.number(known: partition) == nil,
                 let epoch = epochs.forgotten[partition.origin.node]
             else { return false }
-            // The reader has all messages of the epoch in this cursor entry. So the reader may have missed messages
-            // only if the log has also removed a later epoch of the same node from its indexes.
+            // This cursor entry says that the reader has all messages of one epoch (process of a node). So the reader
+            // can have missed only messages of a later epoch, and only if the log has removed that epoch from its
+            // indexes.
             if offset == Cursor.completeOffset { return partition.origin.epoch < epoch }
             return partition.origin.epoch <= epoch && vector.positions(of: partition.origin).isEmpty
         }.map(\.partition)
     }
 }
 
-/// The limits of a page, and how much of them is used.
+/// The limits of a page of messages, and how full the page is so far.
 struct PageLimits {
     private let messages: Int
     private let bytes: Int
     private var usedMessages = 0
     private var usedBytes = 0
-    /// Whether the page may have fewer messages than requested, to avoid a large number of disk reads.
+    /// Whether the page may end before it has the requested number of messages. Ending early avoids a large number of
+    /// disk reads.
     let mayEndEarly: Bool
 
-    /// - Parameter count: how many messages the page must have. It has fewer only if no more messages exist or fit.
-    ///   Pass nil to use the limit of `read`.
+    /// - Parameter count: the number of messages that the page must have; nil to use the limit of `read`. The page has
+    ///   fewer messages only if no more exist, or if it has reached its size limit.
     init(_ read: TopicRead, exactly count: Int? = nil) {
         messages = max(1, count ?? read.messageLimit)
         mayEndEarly = count == nil

@@ -1,14 +1,15 @@
 import Model
 
-/// Converts a topic's message numbers to cursors and back. See ``Bookmark``.
+/// Converts between message numbers and cursors. A message number is a reader's position in a topic, expressed as a
+/// single number (see ``Bookmark``).
 ///
 /// Message numbers are not stored. They are computed from the offsets and local sequence numbers in the index. If
 /// entries are missing from the index, the result can be inexact. A reader may then get a message twice, but does not
 /// miss one.
 struct MessageNumbers {
     private let topic: MessageIndex
-    /// The last offsets of old partitions that the log has removed from its indexes. The messages of these partitions
-    /// are still counted when messages are numbered.
+    /// The last offsets of old partitions that the log has removed from its indexes. Message numbers must still include
+    /// the messages of these partitions.
     private let forgotten: Cursor
 
     /// - Parameter heads: the last offsets of all partitions that this process has known.
@@ -30,7 +31,7 @@ struct MessageNumbers {
         }
     }
 
-    /// The message number of the message that `receipt` confirms.
+    /// Returns the number (see ``Bookmark``) of the published message that `receipt` belongs to.
     func number(of receipt: Receipt) -> UInt64 {
         guard let partition = topic.number(known: receipt.partition).map({ topic.partitions[$0] }) else { return 0 }
         let index = partition.firstIndex { $0.offset >= receipt.offset }
@@ -54,8 +55,8 @@ struct MessageNumbers {
         return cursor
     }
 
-    /// Returns the cursor of a reader that has received all messages up to message number `number`. Messages with a
-    /// local sequence number above `limit` always count as not received.
+    /// Returns the cursor of a reader that has received all messages up to message number `number`. The cursor never
+    /// advances past the local sequence number `limit`.
     func cursor(through number: UInt64, notAfter limit: UInt64) -> Cursor {
         func isSeen(_ sequence: UInt64) -> Bool {
             cursor(at: sequence).messageCount.addingWithSaturation(forgotten.messageCount) <= number
@@ -77,8 +78,8 @@ struct MessageNumbers {
         return seen
     }
 
-    /// Removes the entries that a cursor no longer needs. An entry is not needed if the reader has read the whole
-    /// partition and the log no longer has that partition.
+    /// Shortens a cursor. Removes the entry of each partition that the reader has read completely and that the log no
+    /// longer has.
     func withoutForgotten(_ cursor: Cursor) -> Cursor {
         Cursor(cursor.offsets.filter { forgotten[$0.key] != $0.value })
     }
@@ -105,6 +106,7 @@ struct MessageNumbers {
 }
 
 extension PartitionIndex {
-    /// The offset just before the entry at `index`; the partition's last known offset if there is no such entry.
+    /// The offset just before the entry at `index`. If there is no such entry, returns the partition's last known
+    /// offset.
     func offset(before index: Int) -> UInt64 { index < count ? self[index].offset - 1 : head }
 }

@@ -20,7 +20,8 @@ struct RecordReader {
     /// Whether this reader has reached its limit of disk reads: 32 reads of `windowSize`, or 4 MiB in total.
     var isExhausted: Bool { window.moves >= 32 }
 
-    /// - Parameter defersDiskReads: whether to collect only the locations of records that are not in memory.
+    /// - Parameter defersDiskReads: if true, the reader does not access the disk. For a record that is not in memory,
+    ///   it only notes the location.
     init(log: borrowing Log, ring: RecordBuffer?, defersDiskReads: Bool) {
         self.log = copy log
         self.ring = ring
@@ -60,11 +61,11 @@ struct FrameWindow {
     private var file = ""
     private var range = 0..<0
     private var bytes: [UInt8] = []
-    /// How often the window has moved. Each move costs one read.
+    /// How many times a different part of a file had to be loaded. Each time costs one disk read.
     private(set) var moves = 0
 
-    /// Moves the window so that it covers a frame, but does not read from the disk. Returns false if the window already
-    /// covers the frame.
+    /// Sets the window (the byte range to read from the file) so that it covers a frame. Does not read from the disk.
+    /// Returns false if the window already covers the frame.
     fileprivate mutating func move(to frame: FrameLocation) -> Bool {
         let wanted = frame.range
         if file == frame.file, range.lowerBound <= wanted.lowerBound, wanted.upperBound <= range.upperBound {

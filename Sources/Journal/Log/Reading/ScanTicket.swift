@@ -31,16 +31,18 @@ package struct ScanBuffer: Sendable {
     fileprivate let revision: Int
     fileprivate var steps: [(position: Int, length: Int, step: SegmentStep)] = []
 
-    /// A part of a segment; nil if it was not read, or if the segment has been rewritten since the ticket was made.
+    /// Returns the buffered part of a segment. Returns nil if that part is not in the buffer, or if the segment has
+    /// been rewritten since the read was prepared.
     func step(of segment: Segment, at position: Int, length: Int) -> SegmentStep? {
         guard segment.number == self.segment, segment.revision == revision else { return nil }
         return steps.first { $0.position == position && $0.length == length }?.step
     }
 }
 
-/// The result of a scan that does not access the disk.
+/// The result of a scan that uses only data in memory.
 package enum ScanOutcome: Sendable {
     case chunk(JournalChunk)
-    /// The caller must perform the ticket, and scan again with its result.
+    /// The scan needs data from the disk. The caller must perform the read that the ticket describes, and then scan
+    /// again with the result.
     case needsDisk(ScanTicket)
 }

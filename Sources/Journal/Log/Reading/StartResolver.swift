@@ -38,7 +38,7 @@ struct StartResolver {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
     }
 
-    /// For each partition, the index at which to start reading to get the topic's newest `limit` messages.
+    /// Finds the topic's newest `limit` messages. Returns the index at which they start in each partition.
     private func newest(_ limit: Int) -> [Int] {
         var next = topic.partitions.map(\.count)
         var left = max(0, limit)
@@ -68,9 +68,9 @@ struct StartResolver {
     private func advanced(_ cursor: Cursor) -> TopicPage {
         var page = TopicPage()
         if isTable {
-            // A single cursor entry can mean "this epoch and all earlier epochs are completely read". With such an
-            // entry, the reader would skip rows that reach this node later. So replace it with the last known offset of
-            // each epoch.
+            // A single cursor entry can mean "the reader has everything from this epoch (process of a node) and all
+            // earlier ones". With such an entry, the reader would skip rows that reach this node later. So replace the
+            // entry with one entry per epoch, which holds the last known offset.
             for (partition, offset) in cursor.offsets where partition.generation == generation {
                 page.cursor.advance(partition, to: min(offset, head(of: partition)))
             }

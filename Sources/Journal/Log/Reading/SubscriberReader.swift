@@ -16,7 +16,7 @@ struct SubscriberReader {
     private struct Walk {
         let partition: Int
         var next: Int
-        /// The reader is up to date through this offset: each message was either delivered or reported as a gap.
+        /// The reader has handled all messages up to this offset: each one was either delivered or reported as a gap.
         var seen: UInt64
     }
 

@@ -34,7 +34,7 @@ package struct SurveyRead: Sendable {
 /// left out.
 package struct SurveyPage: Sendable {
     package var locations: [MessageLocation] = []
-    /// The partitions and files of this page. Each location refers to them by index.
+    /// The partitions and files that this page uses. A message's location contains indices into these two arrays.
     package var partitions: [Partition] = []
     package var files: [String] = []
     /// The messages that are only in memory, by local sequence number. A topic can have messages both in memory and on

@@ -80,8 +80,8 @@ extension Log {
         recordDamage(parts, journals.missingRuns, of: number, into: &found)
     }
 
-    /// Sets `before` to `sequence` in each damaged part that has no upper bound yet. `sequence` is the local sequence
-    /// number of the first readable record after the damage.
+    /// Call this for the first readable record after damage. Its local sequence number `sequence` becomes the upper
+    /// bound (`before`) of each damaged part that has no upper bound yet.
     private static func setUpperBound(of parts: inout [Repairs.Part], before sequence: UInt64) {
         for index in parts.indices.reversed() {
             guard parts[index].before == .max else { return }
@@ -161,7 +161,8 @@ private struct JournalPositions {
     }
 
     private let before: [Origin: [UInt64]]
-    /// For each journal, the last position read, and how many damaged parts had been found at that point.
+    /// For each journal (the records of one process for one group of topics): the last position that was read, and how
+    /// many damaged byte ranges had been found by then.
     private var last: [Journal: (position: UInt64, parts: Int)] = [:]
     private(set) var missingRuns: [Repairs.MissingRange] = []
 

@@ -34,8 +34,8 @@ extension Log {
         repairs.damaged[number]!.foundBytes += cost
     }
 
-    /// The damaged segment that contained a record. If that is unknown, the first segment that may have contained the
-    /// record.
+    /// Returns the damaged segment in which a recovered record belongs. If the index does not know the segment, returns
+    /// the first damaged segment after `last` that may have contained the record.
     private func segment(wanting record: Record, after last: UInt32, isOpen: Bool) -> UInt32? {
         if let entry = damagedEntry(of: record) { return repairs.damaged[entry.segment] == nil ? nil : entry.segment }
         return repairs.damaged.keys.sorted().first { number in
@@ -74,7 +74,7 @@ extension Log {
         guard !compaction.isRunning else { return nil }
         let ready = repairs.damaged.keys.sorted().first { number in
             let damage = repairs.damaged[number]!
-            // A damaged header can be rewritten without any peer.
+            // If only the segment's header is damaged, this node can repair it without help from peers.
             let isHeader = damage.parts.count == 1 && damage.parts[0].range.lowerBound == 0
             return (!damage.found.isEmpty || isHeader) && damage.missingRuns.allSatisfy { $0.state != .wanted }
         }
@@ -168,8 +168,8 @@ extension Log {
                 let entry = topics[TopicGeneration(name: message.topic, generation: message.generation)]?.entry(
                     of: record.partition(of: message), offset: message.offset)
             {
-                // If the message's entry is undamaged, the message needs no repair. If the entry is damaged, the
-                // message goes back to its original location.
+                // Repair the message only if the index marks it as damaged. The message then goes back to its original
+                // location.
                 guard entry.flags.contains(.damaged) else { continue }
                 guard entry.segment == segment.number else {
                     elsewhere.append(record)
@@ -184,9 +184,9 @@ extension Log {
         waiting.sort { ($0.record.time, $0.record.origin) < ($1.record.time, $1.record.origin) }
         for (index, part) in damage.parts.enumerated() {
             var next = part.after + 1
-            // A part may not have enough unused sequence numbers for all records. Some records could also go into a
-            // later part. So first place the records that cannot wait: sort by the last part that each record can go
-            // into.
+            // Each recovered record needs an unused sequence number from a damaged part, and this part may have too
+            // few. Some records also fit into a later part, so they can wait. Sort the records by the last part that
+            // they fit into, so that the most urgent ones get a number first.
             let here = waiting.indices.filter { waiting[$0].parts.contains(index) }.sorted { left, right in
                 (waiting[left].last, left) < (waiting[right].last, right)
             }
@@ -210,7 +210,8 @@ extension Log {
         )
     }
 
-    /// The last damaged part, in any segment, that may have contained a record.
+    /// Searches the segments after `limit` for the last damaged byte range that may have contained the record. Returns
+    /// `limit` if there is none.
     private func lastLocation(for record: Record, after limit: LastLocation) -> LastLocation {
         var last = limit
         for (number, damage) in repairs.damaged where number > last.segment {
@@ -295,7 +296,7 @@ extension Log {
     }
 }
 
-/// The last damaged part that may have contained a record.
+/// Identifies the last damaged byte range of the log that may have contained a given record.
 private struct LastLocation: Comparable {
     let segment: UInt32
     let part: Int

@@ -22,10 +22,11 @@ struct Repairs: Sendable {
         var before: UInt64
     }
 
-    /// A range of positions in one journal. The records at these positions may have been in damaged parts.
+    /// A range of records that may have been lost to damage. The records belong to one journal (the records of one
+    /// process for one group of topics).
     struct MissingRange: Sendable {
         let run: AbsentRange
-        /// The first and last damaged part that may have contained these positions.
+        /// The indices of the first and the last damaged byte range that may have contained these records.
         let parts: ClosedRange<Int>
         var state = State.wanted
     }
@@ -43,7 +44,8 @@ struct Repairs: Sendable {
     var damaged: [UInt32: Damage] = [:]
     /// The segments that must be examined because a read found damage in them.
     var suspects: Set<UInt32> = []
-    /// Whether the log's owner handles repairs. If not, damaged records are treated as lost.
+    /// Whether the code that uses this log requests damaged records from peers. If not, damaged records are treated as
+    /// lost.
     var isEnabled = false
     /// A counter that increases whenever waiting reads should be tried again.
     var version: UInt64 = 0
@@ -65,8 +67,8 @@ struct Repairs: Sendable {
         guard isEnabled, !damaged.isEmpty else { return nil }
         return damaged.values.compactMap { damage in
             damage.missingRuns.filter { missing in
-                // Even after all peers have answered, the repair is pending until their records are written to the
-                // segment.
+                // Even after all peers have answered, the repair is pending until the received records are written to
+                // the segment.
                 (missing.state != .settled || !damage.found.isEmpty) && missing.run.origin == origin
                     && missing.run.slot == slot && missing.run.from <= to && missing.run.to >= from
             }

@@ -29,8 +29,8 @@ extension Log {
         return completeScrub(try ticket.perform(on: storage))
     }
 
-    /// Like ``scrub()``, but does not read from the disk. It returns a ticket, which the caller uses to do the disk
-    /// reads. Returns nil if this pass has checked all closed segments.
+    /// Like ``scrub()``, but does not read from the disk. Instead, it returns a ticket that describes the read, and the
+    /// caller performs that read. Returns nil if this pass has checked all closed segments.
     package mutating func beginScrub() -> ScrubTicket? {
         guard scrubbing.segment.map(segments.contains) == true || scrubNextSegment() else { return nil }
         return scrubbing.segment.map {
@@ -38,7 +38,8 @@ extension Log {
         }
     }
 
-    /// Records the damage that a ticket has found, and moves the scrub forward.
+    /// Records the damage that one step of the scrub (the background check of the segments) has found, and moves on to
+    /// the next step.
     package mutating func completeScrub(_ outcome: ScrubOutcome) -> ScrubStep {
         guard let segment = segments.find(outcome.segment.number), segment.revision == outcome.segment.revision else {
             scrubbing.position = 0

@@ -12,8 +12,8 @@ struct SegmentDraft {
         let size: Int
     }
 
-    /// Filler for records that are still missing. It is not a valid batch or frame, so every reader of the segment sees
-    /// damage here.
+    /// The bytes that are written in place of records that are still missing. They are not a valid batch or frame, so
+    /// every reader of the segment sees damage here.
     private static let void = [UInt8](repeating: 0, count: 16)
 
     private(set) var segment: Segment
@@ -39,7 +39,7 @@ struct SegmentDraft {
         if writer.length >= Segment.markInterval { flush() }
     }
 
-    /// Marks a location where records are still missing.
+    /// Writes filler bytes in place of records that are still missing.
     mutating func leaveHole() {
         flush()
         segment.holes.append(file.count..<file.count + Self.void.count)
