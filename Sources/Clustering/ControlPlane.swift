@@ -14,19 +14,19 @@ package struct ControlPlane {
     private var membershipDeadline: MonotonicTime?
     /// The local sequence number of the newest record that removes a member; nil once that record is synced.
     private var unsyncedDeparture: UInt64?
-    /// When to apply the member removals that have been synced; nil if none are pending. The initial value is zero (due
-    /// at once), because the log may already contain removals when this process starts.
+    /// When to disconnect from members whose removal has been synced; nil if there are none. The initial value is zero
+    /// (due at once), because the log may already contain removals when this process starts.
     private var departuresAt: MonotonicTime? = .zero
     /// The version of the peer list that the event loops have; nil if the list must be resent.
     private var toldPeers: UInt64?
-    /// Whether this node is leaving at an operator's request. If so, the node keeps running for a while after it learns
-    /// that it was removed.
+    /// Whether this node is leaving at an operator's request. If so, the node does not stop at once when it learns that
+    /// it was removed, but keeps running for a while.
     private var isLeaving = false
-    /// Whether this node is leaving and another member has confirmed its removal.
+    /// Whether this node is leaving the cluster, and another member has confirmed that this node was removed.
     package private(set) var isReleased = false
 
-    /// How long the connection to a removed member stays open after the removal is synced. This gives the
-    /// acknowledgement of the removal time to reach that member.
+    /// How long the connection to a removed member stays open after the removal is synced. During this time, the member
+    /// can still receive the acknowledgement of its removal.
     private static let removalGracePeriod: Duration = .milliseconds(250)
 
     package init(membership: Membership, replication: Replication) {
@@ -67,8 +67,8 @@ package struct ControlPlane {
         case accepting(Bool)
         /// The node is shutting down normally. It remains a member.
         case stopping
-        /// The node is about to leave the cluster for good. From now on, the node keeps running for a while after it
-        /// learns that it was removed.
+        /// The node is about to leave the cluster for good. When it later learns that it was removed, it does not stop
+        /// at once, but keeps running for a while.
         case leaving
         /// The node leaves the cluster and announces its departure.
         case left
@@ -77,7 +77,8 @@ package struct ControlPlane {
         /// Time has passed.
         case tick
 
-        /// Whether the input occurs for every batch of messages. Such inputs do not change membership.
+        /// Whether this kind of input occurs for every batch of messages. These frequent inputs never change
+        /// membership.
         fileprivate var isDataPath: Bool {
             switch self {
             case .frame, .sequenced, .synced: true
@@ -196,7 +197,8 @@ package struct ControlPlane {
         membership.remove(isOwn ? others.union([membership.local.id]) : others, at: turn.now, into: &membershipEffects)
     }
 
-    /// Converts the effects of membership and replication. Tells replication which members have changed.
+    /// Converts the effects of membership and replication to effects of the control plane. Also tells replication which
+    /// members have changed.
     private mutating func collectEffects(_ turn: inout ReplicationTurn, into effects: inout [Effect]) {
         for effect in membershipEffects {
             switch effect {
@@ -212,7 +214,8 @@ package struct ControlPlane {
             }
         }
         membershipEffects.removeAll(keepingCapacity: true)
-        // Tell the event loops which peers are unreachable before returning their undelivered messages.
+        // Tell the event loops which peers are unreachable. Do this before the loops get back the messages that could
+        // not be delivered to those peers.
         reportLivingPeers(into: &effects)
         for effect in turn.effects {
             guard case .presence(let shifts) = effect else {
@@ -229,8 +232,8 @@ package struct ControlPlane {
             isNewUser: shift.isNewUser, departedUser: shift.departedUser)
     }
 
-    /// The subscriber counts that peers have announced, as events. An event loop needs these events if it started after
-    /// the announcements arrived.
+    /// The subscriber counts that peers have announced, converted to presence events. An event loop that starts late
+    /// has missed the announcements, and gets these events instead.
     package var peerSubscribers: [PresenceEvent] {
         replication.presence.peerEntries.filter { $0.key.scope.kind == .subscribers }.map { event(of: $0) }
     }

@@ -1,14 +1,14 @@
 import Model
 
-/// Tracks this node's interest: the memory topics that its subscribers follow. Also tracks which version of the
+/// Tracks this node's interest: the memory topics that its clients subscribe to. Also tracks which version of the
 /// interest each peer has confirmed.
 package struct InterestAnnouncements {
     private var local = LocalInterest()
-    /// The changes to the subscribed filters that at least one reachable member has not confirmed yet, ordered by
+    /// The changes to the subscribed filters that still wait for a confirmation from some reachable member, ordered by
     /// version.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
-    /// For each peer, the newest version of this node's interest (its subscribed filters) that the peer has confirmed.
-    /// The entry is kept when the peer restarts.
+    /// For each peer, the newest version of this node's subscribed filters that the peer has confirmed. The entry is
+    /// kept when the peer restarts.
     private var forwarding: [NodeID: UInt64] = [:]
 
     /// The difference between an older version and the current one.
@@ -56,13 +56,14 @@ package struct InterestAnnouncements {
     /// Removes a peer that is no longer a member.
     package mutating func forget(_ peer: NodeID) { forwarding[peer] = nil }
 
-    /// Whether a peer has confirmed that this node subscribes to the topic. From then on, the peer forwards every
-    /// message of the topic, so a message that does not arrive is a real gap.
+    /// Whether a peer has confirmed this node's subscription to the topic. After the confirmation, the peer forwards
+    /// every message of the topic. So if a message does not arrive, it is really missing.
     package func hasForwarded(_ topic: TopicName, by peer: NodeID) -> Bool {
         local.version(since: topic).map { $0 <= forwarding[peer] ?? 0 } ?? false
     }
 
-    /// Removes and returns the changes up to `version`, which every reachable member has confirmed.
+    /// Call this when every reachable member has confirmed `version`. Removes and returns the changes up to that
+    /// version.
     package mutating func takeConfirmed(through version: UInt64) -> [(loop: Int, id: UInt64)] {
         let done = unconfirmed.prefix { $0.version <= version }
         unconfirmed.removeFirst(done.count)

@@ -3,7 +3,7 @@ import Model
 /// Topic filters that the subscribers of one event loop have started or stopped using.
 package struct InterestChange: Sendable {
     package let loop: Int
-    /// Identifies the change for its event loop.
+    /// An id that the event loop has chosen for this change.
     package let id: UInt64
     package let added: [TopicFilter]
     package let removed: [TopicFilter]

@@ -4,7 +4,7 @@ import Model
 /// peers.
 struct LocalInterest {
     private var counts: [TopicFilter: Int] = [:]
-    /// The version in which each filter was added.
+    /// For each filter, the version of the set in which the filter was added.
     private var since = FilterTree<UInt64>()
     /// The version of the empty set, with which every node starts.
     static let emptyVersion: UInt64 = 1
@@ -37,8 +37,8 @@ struct LocalInterest {
         return (gained, lost)
     }
 
-    /// Returns the version in which a filter that matches the topic was added; nil if no filter matches. If several
-    /// filters match, returns the oldest of their versions.
+    /// Finds the filters that match the topic, and returns the version of the set in which the oldest of them was
+    /// added. Returns nil if no filter matches.
     func version(since topic: TopicName) -> UInt64? {
         since.matches(topic).map(\.value).min()
     }

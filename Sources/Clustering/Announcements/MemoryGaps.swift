@@ -11,7 +11,7 @@ package struct MemoryGaps {
 
     package init(_ settings: ReplicationSettings) { self.settings = settings }
 
-    /// The nodes whose messages are missing, sorted.
+    /// The nodes from which this node is missing messages, sorted.
     package var nodes: [NodeID] { origins.keys.sorted() }
 
     /// The size of the buffered out-of-order records from a node, in bytes.
@@ -92,7 +92,7 @@ package struct MemoryGaps {
         for _ in 0..<gapCount {
             let memoryPartition = origins[node]!.queue.first!
             origins[node]!.start(memoryPartition, deadline: turn.now + settings.fetchTimeout)
-            // The ledger does not know the topic yet, because the record of its creation has not arrived.
+            // This node does not know the topic yet, because the record of the topic's creation has not arrived.
             guard let held = turn.ledger.highWatermark(of: memoryPartition) else {
                 origins[node]!.rotate()
                 continue
@@ -103,8 +103,8 @@ package struct MemoryGaps {
         return nil
     }
 
-    /// Allows a new fetch after the node has restarted or the connection to it has changed. In both cases, the answer
-    /// to the previous fetch is lost.
+    /// Allows this node to request missing messages again, after the other node has restarted or the connection to it
+    /// has changed. In both cases, the answer to the previous request is lost.
     package mutating func restartFetch(from node: NodeID) { origins[node]?.requestedAt = nil }
 
     /// Checks the gaps in the messages from one node:

@@ -7,7 +7,7 @@ struct OriginGaps {
     private(set) var gaps: [MemoryPartition: Gap] = [:]
     /// The size of the buffered out-of-order records, in bytes.
     private(set) var earlyBytes = 0
-    /// When the first partition was requested; nil if it has not been requested yet.
+    /// When the first partition in `queue` was requested from the node; nil if it has not been requested yet.
     var requestedAt: MonotonicTime?
 
     /// The messages that are missing from a partition: those after this node's last offset, up to the high watermark.
@@ -15,9 +15,9 @@ struct OriginGaps {
     struct Gap {
         /// The last offset that is known to exist.
         var highWatermark: UInt64
-        /// Records that arrived before their predecessors, in order.
+        /// Records that arrived while earlier records were still missing, sorted by offset.
         var early: [Record] = []
-        /// When the gap is abandoned; nil until the partition is first requested.
+        /// When this node stops waiting for the missing messages; nil until it first requests them.
         var deadline: MonotonicTime?
     }
 
@@ -70,7 +70,7 @@ struct OriginGaps {
         queue.removeFirst()
     }
 
-    /// Moves the first partition to the end of the queue, so that the next one is fetched.
+    /// Moves the first partition to the end of the queue, so that the second partition is fetched next.
     mutating func rotate() {
         requestedAt = nil
         if queue.count > 1 { queue.append(queue.removeFirst()) }

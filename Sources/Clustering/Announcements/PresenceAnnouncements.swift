@@ -8,8 +8,8 @@ package struct PresenceAnnouncements {
     private var local = LocalPresence()
     private var peers: [NodeID: PeerPresence] = [:]
     private var users = UserCounts()
-    /// The event loops that wait for a confirmation, ordered by version. An event loop gets its confirmation when all
-    /// reachable members have received that version of the announcements.
+    /// The event loops that are waiting for a confirmation, ordered by version. A loop gets its confirmation when all
+    /// reachable members have received that version of this node's presence.
     private var unconfirmed: [(loop: Int, id: UInt64, version: UInt64)] = []
 
     /// - Parameter node: this node.
@@ -17,7 +17,7 @@ package struct PresenceAnnouncements {
 
     // MARK: This node's clients
 
-    /// Incremented with each change of this node's announcements.
+    /// A counter that increases whenever the presence of this node's clients changes.
     package var version: UInt64 { local.version }
 
     /// Applies presence changes of this node's clients.
@@ -50,13 +50,15 @@ package struct PresenceAnnouncements {
         }
     }
 
-    /// Makes an event loop wait until every reachable member has received all earlier announcements.
+    /// Registers an event loop that wants to be notified when every reachable member has received all presence changes
+    /// so far.
     package mutating func awaitConfirmation(loop: Int, id: UInt64) { unconfirmed.append((loop, id, local.version)) }
 
-    /// Whether an event loop is waiting for a confirmation.
+    /// Whether an event loop is waiting to hear that all reachable members have received its presence changes.
     package var hasUnconfirmed: Bool { !unconfirmed.isEmpty }
 
-    /// Removes and returns the pending confirmations up to `version`, which every reachable member has received.
+    /// Call this when every reachable member has received `version`. Removes and returns the event loops that were
+    /// waiting for that version or an earlier one.
     package mutating func takeConfirmed(through version: UInt64) -> [(loop: Int, id: UInt64)] {
         let done = unconfirmed.prefix { $0.version <= version }
         unconfirmed.removeFirst(done.count)
@@ -145,7 +147,7 @@ package struct PresenceAnnouncements {
     package var counts: (own: Int, peers: Int) { (local.set.count, peers.values.reduce(0) { $0 + $1.set.count }) }
 }
 
-/// The effect of a presence change on this node or a peer.
+/// The result of a presence change, whether the client is on this node or on a peer.
 package struct PresenceShift: Sendable {
     package let what: PresenceEvent.What
     package let key: PresenceKey
@@ -153,9 +155,9 @@ package struct PresenceShift: Sendable {
     package let node: NodeID
     /// The number of entries in the presence scope, across all nodes, after the change.
     package let count: Int
-    /// See ``PresenceEvent/isNewUser``.
+    /// Whether this is the user's first connection in the topic, counting all nodes.
     package var isNewUser = false
-    /// See ``PresenceEvent/departedUser``.
+    /// The name of the user, if this change removed the user's last connection from the topic; otherwise nil.
     package var departedUser: String?
 }
 

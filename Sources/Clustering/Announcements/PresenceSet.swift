@@ -57,7 +57,7 @@ struct LocalPresence {
     private(set) var version: UInt64 = 0
     private var changes: [PresenceChange] = []
 
-    /// Applies a change of this node's clients. Returns nil if nothing changed.
+    /// Applies a presence change of one of this node's clients. Returns nil if the change has no effect.
     mutating func apply(_ change: PresenceChange) -> (what: PresenceEvent.What, entry: PresenceEntry)? {
         guard let result = set.apply(change) else { return nil }
         version += 1

@@ -1,19 +1,19 @@
 import Model
 
-/// Counts the connections of each user who is a member of a topic, on all nodes.
+/// For each topic, counts the connections of each user who is present in the topic, across all nodes.
 struct UserCounts {
     private var topics: [TopicName: [String: Int]] = [:]
 
     /// The number of different users in a topic. All anonymous members count as one user.
     func count(in topic: TopicName) -> Int { topics[topic]?.count ?? 0 }
 
-    /// Counts a connection. Returns whether it is the user's first in the topic.
+    /// Adds one connection of a user. Returns whether it is the user's first connection in the topic.
     mutating func add(_ user: String, to topic: TopicName) -> Bool {
         topics[topic, default: [:]][user, default: 0] += 1
         return topics[topic]?[user] == 1
     }
 
-    /// Stops counting a connection. Returns whether it was the user's last in the topic.
+    /// Subtracts one connection of a user. Returns whether it was the user's last connection in the topic.
     mutating func remove(_ user: String, from topic: TopicName) -> Bool {
         guard let count = topics[topic]?[user] else { return false }
         topics[topic]?[user] = count > 1 ? count - 1 : nil

@@ -47,7 +47,8 @@ package struct GossipPacket: Equatable, Sendable {
     package static let version: UInt8 = 1
     /// The maximum size of a packet, in bytes.
     package static let maximumBytes = 1_200
-    /// The maximum number of reserved bytes in a packet.
+    /// The maximum length of the `reserved` field in a ping or an acknowledgement, in bytes. The field's content is
+    /// ignored.
     package static let maximumReservedBytes = 520
     /// The highest valid incarnation number. A packet with a higher number is malformed.
     package static let maximumIncarnation: UInt64 = 1 << 48

@@ -72,7 +72,8 @@ package struct Run: Hashable, Comparable, Sendable {
     }
 }
 
-/// The order of the records of one node: by process (``Run``), then by incarnation, then by state.
+/// Decides which of two member records about the same node is newer. Compares the process (``Run``) first, then the
+/// incarnation number, then the state.
 struct Precedence: Hashable, Comparable, Sendable {
     let run: Run
     let incarnation: UInt64

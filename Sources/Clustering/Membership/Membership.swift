@@ -31,8 +31,8 @@ package struct Membership: Sendable {
     /// Whether this process has stopped taking part in the cluster. That happens if another process owns this node's
     /// id, or if an operator removed the node.
     private var hasEnded = false
-    /// Nodes that an operator removed, according to the replicated metadata. This node tells their processes about the
-    /// removal, and ignores them otherwise.
+    /// Nodes that an operator removed, according to the replicated metadata. If such a node makes contact, this node
+    /// only tells it that it was removed.
     private var removed: Set<NodeID> = []
 
     /// Starts without other members.
@@ -52,7 +52,8 @@ package struct Membership: Sendable {
     /// This node's own record.
     package var local: Member { view.local }
 
-    /// All known members including this node, sorted by id. When the list is full, members that have left are dropped.
+    /// All known members including this node, sorted by id. To make room in a full list, members that have left the
+    /// cluster are dropped.
     package var members: [Member] { view.members }
 
     /// The record of a member; nil if it is unknown.
@@ -175,7 +176,7 @@ package struct Membership: Sendable {
             }
         case nil: break
         }
-        // A node that is shutting down or leaving suspects nobody.
+        // While this node is shutting down or leaving, it starts no probes, so that it does not suspect other members.
         let next = prober.startNext(
             among: view.others, isPaused: local.state != .alive, numbers: &pingNumbers, using: &random, at: now)
         guard let next else { return }
@@ -335,8 +336,8 @@ package struct Membership: Sendable {
             accusers = [sender]
         }
         merge(claim, accusers: accusers, at: now, into: &effects)
-        // If this node has learned of the process only through another member, send the process a hello. A session then
-        // exists before the first ping.
+        // If this node has only heard of the process from another member, send the process a hello. This opens a
+        // session in time for the first ping.
         let isNews = known?.run != claim.run || known?.state.isLiving != true
         if isNews, claim.state.isLiving, sender != claim.id, view.others[claim.id] == claim {
             effects.append(.greet(claim.gossip))
@@ -359,8 +360,8 @@ package struct Membership: Sendable {
         }
     }
 
-    /// Handles a report about this node, and refutes the report if it is false. This process stops taking part in the
-    /// cluster if a newer process owns its node id, or if the node was removed.
+    /// Handles what another member reports about this node. If the report is false, this node refutes it. If a newer
+    /// process owns the node id, or the node was removed, this process stops taking part in the cluster.
     private mutating func refute(_ claim: Member, into effects: inout [MembershipEffect]) {
         if claim.run > local.run { return yield(to: claim.run, into: &effects) }
         if claim.run < local.run { return view.resendLocal() }
@@ -373,8 +374,8 @@ package struct Membership: Sendable {
 
     // MARK: Conflicts
 
-    /// Starts pinging the process that holds a node id (the incumbent), because a newcomer claims the same id. Does
-    /// nothing if such a check is already running.
+    /// Called when a new process claims the node id of a living process (the incumbent). Starts to ping the incumbent
+    /// to see whether it is still running. Does nothing if this check is already in progress.
     private mutating func challenge(
         _ incumbent: Member, by newcomer: Run, at address: ProcessAddress, now: MonotonicTime,
         into effects: inout [MembershipEffect]
@@ -385,8 +386,8 @@ package struct Membership: Sendable {
         advanceChallenges(to: now, into: &effects)
     }
 
-    /// Continues the checks that `challenge` started. Pings each process that owns a disputed node id. If that process
-    /// has missed all its pings, the id goes to the new process that claims it.
+    /// Continues to resolve node id conflicts (see `challenge`). Pings each process that owns a disputed node id. If
+    /// that process has missed all its pings, the id goes to the new process that claims it.
     private mutating func advanceChallenges(to now: MonotonicTime, into effects: inout [MembershipEffect]) {
         for step in challenges.advance(to: now, members: view.others) {
             switch step {
@@ -398,7 +399,7 @@ package struct Membership: Sendable {
         }
     }
 
-    /// Tells a process that another one owns its node id.
+    /// Tells a process that its node id belongs to a different process.
     private mutating func refuse(
         _ run: Run, owner: Run, at address: ProcessAddress, into effects: inout [MembershipEffect]
     ) {
@@ -447,8 +448,8 @@ package struct Membership: Sendable {
         removed.formUnion(news)
         for node in news where !hasEnded {
             if node == local.id {
-                // A node that leaves on request has already announced its departure. It keeps running until all members
-                // know.
+                // If an operator has asked this node to leave, the node has already announced that. It must not stop
+                // now, because it keeps running until all members know.
                 if local.state != .left { endAsRemoved(into: &effects) }
             } else if let known = view.others[node], known.state != .left {
                 merge(known.with(state: .left), at: now, into: &effects)

@@ -6,15 +6,15 @@ package enum MembershipEffect: Equatable, Sendable {
     /// not forged. If there is no session with this process, send a hello to the address first. In that case, the
     /// caller may drop the packet.
     case send([UInt8], to: NodeID, boot: Boot, at: HostPort)
-    /// Send one hello to the address. When it is answered, call ``Membership/helloAnswered(_:boot:at:at:into:)``, even
-    /// if there was a session before.
+    /// Send one hello to the address. When the answer arrives, call ``Membership/helloAnswered(_:boot:at:at:into:)``.
+    /// Make that call even if a session with the answering process existed before.
     case greet(HostPort)
     /// A new member was discovered (`from` is nil), or a member's state or process has changed.
     case changed(Member, from: MemberState?)
     /// This node was told to join these addresses, but none of them has ever answered.
     case isolated([HostPort])
-    /// Another process owns this node's id, so this process must exit. It no longer takes part in the cluster. The next
-    /// process of this node must use a later start time than the process that now owns the id.
+    /// Another process owns this node's id, so this process must exit. It no longer takes part in the cluster. When
+    /// this node starts again, its start time must be later than that of the other process.
     case conflict(NodeID, with: Run)
     /// An operator removed this node from the cluster. The node no longer takes part in the cluster. It must stop, and
     /// then start again as a new node.

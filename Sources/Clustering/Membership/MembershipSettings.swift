@@ -17,7 +17,7 @@ package struct MembershipSettings: Sendable {
     /// The maximum duration of a suspicion, as a multiple of its minimum duration. A suspicion lasts this long if no
     /// other member confirms it.
     package var suspicionMaximumFactor = 2
-    /// How many independent confirmations reduce a suspicion to its minimum duration (Lifeguard §4.2: K).
+    /// When this many other members confirm a suspicion, its timeout is reduced to the minimum (Lifeguard §4.2: K).
     package var suspicionConfirmations = 2
     /// How often a node pings a member that it suspects. The ping tells the member of the suspicion.
     package var suspectPingInterval: Duration = .milliseconds(150)
@@ -38,7 +38,8 @@ package struct MembershipSettings: Sendable {
     package var greetInterval: Duration = .milliseconds(200)
     /// The maximum backoff between hellos to an unresponsive seed. The node never stops trying.
     package var greetIntervalMaximum: Duration = .seconds(5)
-    /// The maximum backoff between hellos to a seed while this node knows no other living member.
+    /// The maximum delay between hellos to a seed address. This limit applies while this node knows no other living
+    /// member.
     package var lonelyGreetIntervalMaximum: Duration = .seconds(1)
     /// When two processes claim the same node id, how often the older process is pinged to see whether it is alive.
     package var challengeInterval: Duration = .milliseconds(100)

@@ -2,7 +2,7 @@ import Model
 
 /// The operations that replication needs from the sequencer, which puts all records of this node into one order.
 package protocol ReplicaLedger: AnyObject {
-    /// This node's id and current epoch, which identify it as the writer of its records.
+    /// Identifies this process as the writer of records: the node's id and its current epoch.
     var origin: Origin { get }
 
     /// Passes records from peers to the sequencer, in the given order. Returns whether each record was accepted, and
@@ -11,12 +11,12 @@ package protocol ReplicaLedger: AnyObject {
     /// - Parameter isSyncDeferred: whether the sync can be delayed, because no publisher is waiting for it.
     func admit(_ records: [Record], isSyncDeferred: Bool) -> (taken: [Bool], sequence: UInt64)
 
-    /// Skips positions that no longer exist. Returns false if there is a gap between this node's last position and
-    /// `run`.
+    /// Skips a range of records that no longer exist. Returns false if this node still lacks records that come before
+    /// the range.
     func skip(_ run: AbsentRange) -> Bool
 
-    /// Advances this node's last offsets in the partitions of memory topics that peers write to. Messages up to these
-    /// offsets that have not arrived count as lost.
+    /// Advances this node's last offsets in memory topics to the high watermarks of peers. If a message below a
+    /// watermark has not arrived, it counts as lost.
     func raise(_ highWatermarks: [HighWatermark])
 
     /// The time on this node's clock.

@@ -34,8 +34,8 @@ extension Replication {
     /// Processes the items of a frame in order.
     ///
     /// - Returns: what must be synced before the frame is durable. `sequence` is the last local sequence number of the
-    ///   frame's records, or 0 if it has none. `early` describes the peer's own records that were refused as out of
-    ///   order. It holds the last refused position in each slot (hash bucket of topics).
+    ///   frame's records, or 0 if the frame has no records. `early` lists records of the peer that were refused because
+    ///   earlier records are missing: for each slot (hash bucket of topics), the last refused position.
     @discardableResult
     private mutating func applyItems(
         _ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn
@@ -182,7 +182,8 @@ extension Replication {
 
     // MARK: Memory topics
 
-    /// Requests the missing messages of a peer's partition, which has messages up to `offset`.
+    /// Requests the messages that this node lacks in a peer's partition. `offset` is the last offset that is known to
+    /// exist.
     private mutating func noteGap(
         _ memoryPartition: MemoryPartition, through offset: UInt64, _ record: Record?, on index: LaneIndex,
         in turn: inout ReplicationTurn

@@ -1,18 +1,18 @@
 import Model
 
-// Requests missing records from peers when no peer pushes them to this node.
+// Requests missing records from peers, in cases where the records would not arrive without a request.
 extension Replication {
-    /// A hash of how far this node has synced the records of processes that are not pushing to it, such as processes
-    /// that have ended. If two nodes have different hashes, they exchange their positions to find out which records to
-    /// pull.
+    /// A hash that summarizes which records this node has synced. It covers only processes that do not push their
+    /// records to this node, such as processes that have ended. If two nodes have different hashes, they exchange their
+    /// positions to find out which records to request.
     func digest(at now: MonotonicTime) -> UInt64 {
         let hashes = syncedRecords.vector.digest { !isPushed($0, at: now) }
         return hashes.reduce(0) { ($0 &* 31) &+ $1 }
     }
 
-    /// Whether the records of an origin (the process that wrote them) arrive without being pulled. That is true for
-    /// this process. It is also true for the current process of a peer that is reachable and has sent something
-    /// recently.
+    /// Whether a process (an origin) sends its records to this node by itself, so that this node need not request them.
+    /// That is assumed for the current process of a reachable peer that has sent something recently. The result is also
+    /// true for this node's own process.
     private func isPushed(_ origin: Origin, at now: MonotonicTime) -> Bool {
         if origin == own { return true }
         guard let index = index(of: origin.node) else { return false }
@@ -76,8 +76,9 @@ extension Replication {
 
     private func restore(_ records: [Record], in turn: inout ReplicationTurn) {
         turn.effects.append(.repair(records))
-        // Recovered metadata records must also reach the registry, but the sequencer ignores positions that it has
-        // already seen. So set their positions to 0. The sequencer then merges them like the records of a snapshot.
+        // Recovered metadata records must also reach the registry (the cluster metadata in memory). But the sequencer
+        // would ignore them, because it has seen their positions before. So set their positions to 0. The sequencer
+        // then merges them like the records of a snapshot.
         let registryChanges = records.filter { $0.slot == .system }.map {
             Record(origin: $0.origin, slot: .system, position: 0, time: $0.time, seen: 0, body: $0.body)
         }

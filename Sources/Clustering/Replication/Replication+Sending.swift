@@ -1,8 +1,8 @@
 import Model
 
 extension Replication {
-    /// Sends what is queued for each peer, and then the remaining acknowledgements. Finally, updates which records
-    /// count as replicated.
+    /// Sends what is queued for each peer. Then sends the acknowledgements that are still due. Finally, updates which
+    /// records count as replicated.
     mutating func flush(in turn: inout ReplicationTurn) {
         for index in lanes.indices {
             let wasOutdated = lanes[index].push.isOutdated
@@ -152,7 +152,8 @@ extension Replication {
 
     // MARK: Reads for peers
 
-    /// Requests the next parts of the log and of ring buffers, once everything that was read before is sent.
+    /// Requests the next reads of the log and of ring buffers for a peer. Waits until the results of earlier reads are
+    /// sent.
     private mutating func read(for index: LaneIndex, in turn: inout ReplicationTurn) {
         guard !lanes[index].push.hasPrepared, lanes[index].room(settings) > 0 else { return }
         let (peer, boot, limit) = (lanes[index].peer, lanes[index].boot, settings.readBytes)

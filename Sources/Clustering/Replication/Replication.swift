@@ -20,7 +20,7 @@ package struct Replication {
     var subscribers = SubscriberCounts()
     private var replicated: ReplicatedCount
     private var endedRuns = EndedRunAgreement()
-    /// The peers that membership considers alive.
+    /// The peers that the membership protocol considers alive.
     private(set) var living: Set<NodeID> = []
     /// The nodes that were removed from the cluster. This node has no connections to them.
     private(set) var departed: Set<NodeID> = []
@@ -95,14 +95,14 @@ package struct Replication {
         flush(in: &turn)
     }
 
-    /// Reports whether membership considers a peer alive.
+    /// Tells replication whether the membership protocol considers a peer alive.
     package mutating func reachable(_ peer: NodeID, _ isReachable: Bool, in turn: inout ReplicationTurn) {
         if isReachable { living.insert(peer) } else { living.remove(peer) }
         peersVersion += 1
         guard let index = index(of: peer) else { return }
         if !isReachable {
-            // Return peer messages before reporting the presence changes, so that event loops get the messages back
-            // before they learn that the receivers are gone.
+            // First return the undeliverable messages to the event loops that sent them. Only then report the presence
+            // changes, which tell the loops that the receivers are gone.
             returnUndeliverable(of: index, in: &turn)
             report(presence.drop(peer), in: &turn)
         }
@@ -122,7 +122,8 @@ package struct Replication {
 
     // MARK: Records
 
-    /// Reports records that this node has sequenced, its own or those of peers.
+    /// Tells replication about records that have just received their local sequence numbers. The batch can contain this
+    /// node's own records and records from peers.
     package mutating func sequenced(_ batch: [Sequenced], in turn: inout ReplicationTurn) {
         syncedRecords.append(batch, at: turn.now)
         let end = tail.end
@@ -149,7 +150,7 @@ package struct Replication {
         confirmAnnouncements(in: &turn)
     }
 
-    /// Sets how many subscribers each topic has on this node.
+    /// Sets this node's subscriber count for each topic.
     package mutating func counted(subscribers counts: [TopicName: UInt64]) { subscribers.set(counts) }
 
     /// Announces presence changes of this node's clients.
@@ -167,7 +168,7 @@ package struct Replication {
         confirmPresence(in: &turn)
     }
 
-    /// Tells event loops which of their changes every reachable member has confirmed.
+    /// Notifies each event loop whose announced changes have now been confirmed by every reachable member.
     mutating func confirmAnnouncements(in turn: inout ReplicationTurn) {
         confirmPresence(in: &turn)
         guard interests.hasUnconfirmed, !isLaneOpening else { return }
@@ -187,9 +188,9 @@ package struct Replication {
         }
     }
 
-    /// Whether a living peer is still waiting for its lane (the replication connection) to start. Clients of that peer
-    /// may need this node's announcements. So no announcement counts as confirmed until the lane has started or has
-    /// been reported as down.
+    /// Whether the replication connection (lane) to some living peer has not started yet. Clients of that peer may need
+    /// this node's announcements. So no announcement counts as confirmed until the connection has started or has been
+    /// reported as down.
     private var isLaneOpening: Bool {
         living.contains { peer in
             index(of: peer).flatMap { lanes[$0].epoch } == nil && !departed.contains(peer) && !watch.isDown(peer)
@@ -204,7 +205,7 @@ package struct Replication {
 
     /// Performs everything that is due: heartbeats, resends, new connections, and pulls from other peers.
     package mutating func advance(in turn: inout ReplicationTurn) {
-        // Delayed acknowledgements are due much more often than the other tasks.
+        // Often only a delayed acknowledgement is due. In that case, skip the other tasks.
         if nextAcknowledgement <= turn.now, turn.now < nextPeriodicTasks { return flush(in: &turn) }
         lastAdvance = turn.now
         let registry = turn.ledger.registry
@@ -212,9 +213,9 @@ package struct Replication {
         noteSilentLanes(in: &turn)
         let digest = digest(at: turn.now)
         updateEndedRuns(digest, registry, at: turn.now)
-        // While the disk is stalled, this node may hold records of ended processes that it has not synced. The digest
-        // covers only synced records, so a match would wrongly tell a peer that it has everything. Send a digest that
-        // cannot match.
+        // While the disk is stalled, this node may have unsynced records from processes that have ended. The digest
+        // does not include unsynced records. If it matched a peer's digest, the peer would wrongly conclude that it has
+        // all records. So send a digest that cannot match.
         let isStalled = syncedRecords.isStalled(for: settings.stallInterval, at: turn.now)
         for index in lanes.indices { advance(index, digest: isStalled ? ~digest : digest, in: &turn) }
         watchLanes(in: &turn)
@@ -230,8 +231,8 @@ package struct Replication {
         flush(in: &turn)
     }
 
-    /// Tracks which peers are responding. Messages for a silent peer are returned to their senders, so that the work
-    /// can go to other nodes.
+    /// Checks which peers are responding. Messages for a silent peer go back to the event loops that sent them, so that
+    /// the loops can give the work to other nodes.
     private mutating func noteSilentLanes(in turn: inout ReplicationTurn) {
         for index in lanes.indices {
             let isSilent = lanes[index].silence(at: turn.now) >= settings.silenceLimit
@@ -257,7 +258,8 @@ package struct Replication {
         if hasNews, endedRuns.update(lastEndedRuns, through: syncedRecords.through) { peersVersion += 1 }
     }
 
-    /// For each node, its newest ended process among those whose records this node has synced.
+    /// For each node, the newest process that has ended. Only processes from which this node has synced records are
+    /// considered.
     private var lastEndedRuns: [NodeID: Epoch] {
         var runs: [NodeID: [Epoch]] = [:]
         for origin in syncedRecords.vector.origins { runs[origin.node, default: []].append(origin.epoch) }
@@ -368,7 +370,7 @@ package struct Replication {
     package var presenceCounts: (own: Int, peers: Int) { presence.counts }
 
     func index(of peer: NodeID) -> LaneIndex? {
-        // `firstIndex(where:)` would copy every lane.
+        // Search the indices, because `firstIndex(where:)` would copy every element of `lanes`.
         lanes.indices.first { lanes[$0].peer == peer }
     }
 }

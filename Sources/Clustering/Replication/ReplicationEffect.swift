@@ -8,9 +8,9 @@ package enum ReplicationEffect: Sendable {
     case read(ReadPurpose, JournalRead)
     /// Read the ring buffer of a memory topic for a peer, and pass the result to ``Replication/ring(_:for:boot:in:)``.
     case readRing(NodeID, boot: Boot, RingRead)
-    /// Restore recovered records to their original positions in the log.
+    /// Write records that were recovered from peers back into the log, at their original positions.
     case repair([Record])
-    /// Tell the log the result of asking other nodes for a damaged range.
+    /// Tell the log what the other nodes have answered about a range of damaged records.
     case resolve(AbsentRange, RepairOutcome)
     /// All of this node's records up to this local sequence number are on enough nodes to count as `replicated`.
     case replicated(through: UInt64)
@@ -41,11 +41,11 @@ package enum ReplicationEffect: Sendable {
 
 /// Why a part of the log is read.
 package enum ReadPurpose: Hashable, Sendable {
-    /// To push this node's own records to a peer that is behind.
+    /// The log is read to send this node's own records to a peer that is behind.
     case push(NodeID, boot: Boot)
-    /// To answer a peer that pulls the records of another process.
+    /// The log is read because a peer has requested the records that the given process (origin) wrote.
     case pull(NodeID, boot: Boot, Origin)
-    /// To send records to a peer whose log has lost them.
+    /// The log is read to send records to a peer that has lost them.
     case repair(NodeID, boot: Boot)
 }
 
@@ -58,8 +58,8 @@ package struct ReplicationCounters: Equatable, Sendable {
     package internal(set) var framesOutOfOrder: UInt64 = 0
     package internal(set) var framesMalformed: UInt64 = 0
     package internal(set) var recordsReceived: UInt64 = 0
-    /// Records that a peer wrote and pushed, but that arrived before their predecessors. In that case the peer must
-    /// restart its push. Normally 0.
+    /// The number of records that a peer pushed while earlier records were still missing. The peer must then restart
+    /// its push. Normally 0.
     package internal(set) var recordsEarly: UInt64 = 0
     package internal(set) var pulls: UInt64 = 0
     package internal(set) var snapshotsSent: UInt64 = 0

@@ -28,12 +28,12 @@ package struct ReplicationSettings: Sendable {
     /// the frame has arrived and that it is synced. The delay must be much shorter than ``resendInterval``, or the
     /// sender would resend the frame.
     package var acknowledgementDelay: Duration = .milliseconds(20)
-    /// How long a peer may be silent before its records are requested from other nodes.
+    /// If a peer is silent for this long, this node requests that peer's records from other nodes.
     package var stallInterval: Duration = .seconds(1)
     /// How long the connection to a peer may be silent in one direction before event loops stop sending work to the
     /// peer.
     package var silenceLimit: Duration = .seconds(2)
-    /// How long a peer can go without granting flow control credit before other nodes take over its schedules.
+    /// If a peer grants no flow control credit for this long, other nodes take over its schedules.
     package var noCreditLimit: Duration = .seconds(2)
     /// How long one direction of a connection may be silent before the connection is replaced. This is also the timeout
     /// of each new connection.
@@ -41,18 +41,18 @@ package struct ReplicationSettings: Sendable {
     /// With the default of 2 s, an unreachable peer gets a SYN every second. TCP sends the first SYN at 0 s and repeats
     /// it at 1 s. At 2 s, the next connection starts.
     package var cycleInterval: Duration = .seconds(2)
-    /// How long a living member can go without exchanging frames with this node before operators are warned.
+    /// If a living member exchanges no frames with this node for this long, operators are warned.
     package var outageInterval: Duration = .seconds(5)
-    /// The minimum interval at which this node sends its synced positions to a peer. They are sent if the peer reports
-    /// a different digest (hash) of these positions.
+    /// The minimum time between two reports of this node's synced positions to a peer. A report is sent when the peer's
+    /// digest (a hash of its synced positions) differs from this node's digest.
     package var vectorInterval: Duration = .seconds(1)
-    /// How long all members must report the same digest (hash of synced positions). After that time, no more records
-    /// are expected from processes that have ended.
+    /// Once all members have reported the same digest (hash of synced positions) for this long, no more records are
+    /// expected from processes that have ended.
     package var agreementInterval: Duration = .seconds(5)
     /// How long a pull can go without delivering records before another peer is asked.
     package var pullTimeout: Duration = .seconds(5)
-    /// The maximum number of pulls that this node queues for one peer. Further ones are ignored, and the peer asks
-    /// again.
+    /// The maximum number of pulls (requests for records) from one peer that can wait on this node. Further pulls are
+    /// ignored, and the peer repeats them later.
     package var maximumWaitingPulls = 256
     /// The maximum number of control items, such as requests and confirmations, that are queued for one peer.
     ///
@@ -62,8 +62,9 @@ package struct ReplicationSettings: Sendable {
     /// - This node cannot confirm a change of the peer's interest (its subscribed filters). If a change arrives, this
     ///   node drops its copy of the filters, and the peer resends all of them later.
     package var maximumControlItems = 1_024
-    /// The maximum number of frames that a node has received from one peer but not synced yet. The limit applies in
-    /// both directions. This node stops sending to a peer that has reached it. If this node reaches it, the peer gets
+    /// The maximum number of frames from one peer that a node may have received but not yet synced.
+    ///
+    /// If a peer reaches this limit, this node stops sending to it. If this node reaches the limit, it gives the peer
     /// no more flow control credit.
     package var maximumUnsyncedFrames = 65_536
     /// The maximum number of frames in flight to a peer that has acknowledged nothing for ``stallInterval``. Further
@@ -75,8 +76,8 @@ package struct ReplicationSettings: Sendable {
     package var unsyncedBytes = 64 * 1_024 * 1_024
     /// How long this node keeps requesting the missing messages of a memory topic before it reports them as lost.
     package var fetchTimeout: Duration = .seconds(10)
-    /// The maximum number of partitions with gaps that are tracked per peer. Gaps in further partitions are reported as
-    /// lost.
+    /// The maximum number of partitions per peer for which this node tracks missing messages. If further partitions
+    /// have gaps, their missing messages are reported as lost.
     package var maximumMemoryGaps = 16_384
     /// How many bytes of peer messages can wait for room in the send window to one peer. Further peer messages return
     /// to their senders.

@@ -18,8 +18,7 @@ package struct Scheduler {
     package static let misfireWindow: Duration = .seconds(30)
 
     private let own: NodeID
-    /// For each schedule that this node is responsible for, a point in time. All firings up to that time have been
-    /// handled.
+    /// For each schedule that this node is responsible for, the time up to which all firings have been handled.
     private var considered: [String: WallTime] = [:]
     /// Schedules whose firings are still running.
     private var running: Set<String> = []
@@ -93,8 +92,8 @@ package struct Scheduler {
 }
 
 extension Schedule.Action {
-    /// Whether a firing that cannot run on time runs later instead of being skipped. This applies after a temporary
-    /// failure, and while the schedule's previous firing is still running.
+    /// Whether a firing is postponed, rather than skipped, if it cannot run on time. A firing cannot run on time after
+    /// a temporary failure, or while the schedule's previous firing is still running.
     package var isRetried: Bool {
         switch self {
         case .publish: true

@@ -56,7 +56,8 @@ package struct Challenges: Sendable {
                 pingsLeft: settings.challengePings, nextAt: now))
     }
 
-    /// Returns the steps that are due. Drops a challenge if the process that owns the id is no longer considered alive.
+    /// Returns the steps that are due in the node id conflicts. Drops a conflict if the process that owns the id is no
+    /// longer considered alive.
     package mutating func advance(to now: MonotonicTime, members: MemberList) -> [Step] {
         var steps: [Step] = []
         for index in challenges.indices.reversed() where challenges[index].nextAt <= now {
@@ -84,7 +85,7 @@ package struct Challenges: Sendable {
             .map { challenges.remove(at: $0) }
     }
 
-    /// Postpones all timers by the duration of a stall.
+    /// Postpones all timers by `stall`, the time for which this process was paused.
     package mutating func postpone(by stall: Duration) {
         for index in challenges.indices { challenges[index].nextAt = challenges[index].nextAt + stall }
     }

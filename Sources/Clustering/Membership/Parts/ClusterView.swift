@@ -97,7 +97,7 @@ package struct ClusterView: Sendable {
         suspicions.due(at: now, pingInterval: settings.suspectPingInterval)
     }
 
-    /// Postpones the deadlines of all suspicions by the duration of a stall.
+    /// Postpones the deadlines of all suspicions by `stall`, the time for which this process was paused.
     package mutating func postponeSuspicions(by stall: Duration) { suspicions.postpone(by: stall) }
 
     // MARK: Packets

@@ -23,7 +23,8 @@ package struct GossipQueue: Sendable {
         entries.sorted { ($0.transmissions, $0.node) < ($1.transmissions, $1.node) }.map(\.node)
     }
 
-    /// Adds a member. If it is in the queue already, its count starts again at 0.
+    /// Adds a member whose record must be gossiped. If the member is already in the queue, resets its number of
+    /// transmissions to 0.
     package mutating func enqueue(_ node: NodeID) {
         if let index = entries.firstIndex(where: { $0.node == node }) {
             entries[index].transmissions = 0

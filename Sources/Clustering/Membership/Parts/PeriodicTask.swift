@@ -21,6 +21,6 @@ package struct PeriodicTask: Sendable {
     /// Makes the task due immediately.
     package mutating func makeDue(at now: MonotonicTime) { nextAt = now }
 
-    /// Postpones the next start by the duration of a stall.
+    /// Postpones the next start by `stall`, the time for which this process was paused.
     package mutating func postpone(by stall: Duration) { nextAt = nextAt + stall }
 }

@@ -7,7 +7,7 @@ import Model
 package struct Prober: Sendable {
     /// What to do next for the current probe.
     package enum Step: Equatable {
-        /// Ping the target again, and ask the relays to ping it too.
+        /// Ping the target again, and ask other members (the relays) to ping it too.
         case askRelays([Member], target: Member, number: UInt32)
         /// Nobody got an answer from the target. `target` is nil if a new process has replaced the probed one in the
         /// meantime.
@@ -35,7 +35,7 @@ package struct Prober: Sendable {
         var endsAt: MonotonicTime
         /// The members that were asked to ping the target too.
         var relays: [NodeID] = []
-        /// The relays that reported that the target did not answer them.
+        /// The members that also pinged the target for this node (relays), and reported that they got no answer.
         var nacks: [NodeID] = []
         /// Whether the target has answered.
         var isAcknowledged = false
@@ -111,8 +111,8 @@ package struct Prober: Sendable {
         health.adjust(by: -1)
     }
 
-    /// Notes that a relay (a member that pinged the target for this node) got no answer either. This shows that the
-    /// fault is not with this node.
+    /// Notes that a relay (a member that pinged the target for this node) got no answer either. So the missing answer
+    /// is not caused by a problem on this node.
     package mutating func recordNack(_ number: UInt32, from node: NodeID) {
         guard let probe = current, probe.number == number else { return }
         guard probe.relays.contains(node), !probe.nacks.contains(node) else { return }
@@ -122,7 +122,7 @@ package struct Prober: Sendable {
     /// Gives later probes more time, because missed answers may mean that this node itself is slow.
     package mutating func distrustOwnTiming() { health.adjust(by: 1) }
 
-    /// Postpones all timers by the duration of a stall.
+    /// Postpones all timers by `stall`, the time for which this process was paused.
     package mutating func postpone(by stall: Duration) {
         nextAt = nextAt + stall
         guard let probe = current else { return }
@@ -152,7 +152,7 @@ package struct LocalHealth: Sendable {
     package func scaled(_ duration: Duration) -> Duration { duration * (score + 1) }
 }
 
-/// Numbers the pings of this process, so that acknowledgements can be matched.
+/// Assigns a number to each ping, so that an acknowledgement can be matched to its ping.
 package struct PingNumbers: Sendable {
     private var last: UInt32 = 0
 

@@ -60,7 +60,7 @@ package struct RelayedPings: Sendable {
         return unanswered
     }
 
-    /// Postpones all timers by the duration of a stall.
+    /// Postpones all timers by `stall`, the time for which this process was paused.
     package mutating func postpone(by stall: Duration) {
         for index in pings.indices {
             pings[index].nackAt = pings[index].nackAt.map { $0 + stall }

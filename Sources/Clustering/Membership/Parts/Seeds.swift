@@ -8,7 +8,7 @@ package struct Seeds: Sendable {
     private struct Seed: Sendable {
         /// The resolved address.
         let hostPort: HostPort
-        /// The node that last answered there.
+        /// The node that last answered at this address.
         var met: NodeID?
         /// When the next hello is sent to the seed, if a hello is still necessary.
         var nextAt: MonotonicTime
@@ -31,7 +31,7 @@ package struct Seeds: Sendable {
         self.settings = settings
     }
 
-    /// Replaces the addresses. Those that were there before keep their state.
+    /// Replaces the seed addresses. An address that was already in the list keeps its state.
     package mutating func replace(with hostPorts: [HostPort], at now: MonotonicTime) {
         var renewed: [Seed] = []
         for hostPort in hostPorts.prefix(Self.maximumCount) where !renewed.contains(where: { $0.hostPort == hostPort })
@@ -65,7 +65,8 @@ package struct Seeds: Sendable {
         return due
     }
 
-    /// The seed addresses to list in a warning that this node has found no peer. Empty if no warning is due.
+    /// If it is time to warn that this node has found no peer, returns the seed addresses to show in the warning.
+    /// Otherwise returns an empty array.
     package mutating func isolation(at now: MonotonicTime, members: MemberList) -> [HostPort] {
         guard isolatedAt <= now, members.members.isEmpty else { return [] }
         isolatedAt = now + settings.isolationReportInterval

@@ -52,7 +52,7 @@ package struct Suspicions: Sendable {
         return due
     }
 
-    /// Postpones all timers by the duration of a stall.
+    /// Postpones all timers by `stall`, the time for which this process was paused.
     package mutating func postpone(by stall: Duration) {
         for index in suspicions.indices { suspicions[index].postpone(by: stall) }
     }
@@ -70,7 +70,7 @@ package struct Suspicion: Sendable {
     package private(set) var startedAt: MonotonicTime
     /// The members that suspect `node`, sorted by id. At most ``MemberUpdate/maximumAccusers``.
     package private(set) var accusers: [NodeID]
-    /// When this node next pings the suspected member; nil if only other members suspect it.
+    /// When this node next pings the suspected member; nil if the suspicion comes only from other members.
     package fileprivate(set) var nextPingAt: MonotonicTime?
 
     private let minimum: Duration
@@ -85,8 +85,8 @@ package struct Suspicion: Sendable {
         startedAt = now
         minimum = settings.probeInterval * (Double(settings.suspicionMultiplier) * max(1, log10(Double(members))))
         maximum = minimum * settings.suspicionMaximumFactor
-        // Subtract two members that cannot confirm the suspicion: the suspected member itself, and the member that
-        // suspected it first.
+        // Of all members, two cannot confirm the suspicion: the suspected member itself, and the member that suspected
+        // it first.
         confirmationsExpected = max(0, min(settings.suspicionConfirmations, members - 2))
         _ = add(accusers)
     }
@@ -110,7 +110,7 @@ package struct Suspicion: Sendable {
         return startedAt + max(minimum, maximum - (maximum - minimum) * share)
     }
 
-    /// Postpones all timers by the duration of a stall.
+    /// Postpones all timers by `stall`, the time for which this process was paused.
     package mutating func postpone(by stall: Duration) {
         startedAt = startedAt + stall
         nextPingAt = nextPingAt.map { $0 + stall }

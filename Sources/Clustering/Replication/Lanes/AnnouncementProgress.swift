@@ -22,7 +22,7 @@ package struct AnnouncementProgress {
 
     /// Versions of this node's presence set.
     private struct Presence {
-        /// The version that is queued or sent; 0 for none.
+        /// The last version that was queued for the peer or sent to it; 0 for none.
         var told: UInt64 = 0
         /// The version that the peer will have once all sent frames arrive.
         var sent: UInt64 = 0
@@ -35,7 +35,7 @@ package struct AnnouncementProgress {
     private enum OwedInterest {
         /// All subscribed filters. They replace the peer's copy.
         case all
-        /// The changes since a version that was already sent to the peer.
+        /// The filters that were added and removed since version `base`. That version was already sent to the peer.
         case change(base: UInt64, added: Set<TopicFilter>, removed: Set<TopicFilter>)
     }
 
@@ -143,7 +143,7 @@ package struct AnnouncementProgress {
         if case .interest = item { interestFrame = frame }
     }
 
-    /// The version of this node's presence that the peer has after it receives all sent frames.
+    /// The version of this node's presence that the peer will have once all sent frames arrive.
     package var sentPresence: UInt64 { presence.sent }
 
     // MARK: Confirmations
@@ -159,8 +159,8 @@ package struct AnnouncementProgress {
 }
 
 extension LaneItem {
-    /// The presence version that the receiver reaches by applying this item. It is nil if the item is not about
-    /// presence, or if more parts must follow.
+    /// The version of this node's presence that the peer has after it applies this item. It is nil if the item is not
+    /// about presence, or if it is not the last part of a presence set.
     fileprivate var presenceThrough: UInt64? {
         switch self {
         case .presence(let base, let changes): base + UInt64(changes.count)

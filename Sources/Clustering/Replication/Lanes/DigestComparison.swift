@@ -8,7 +8,7 @@ import Model
 package struct DigestComparison {
     /// When the peer's digest last matched this node's; nil if the peer's latest digest differs.
     package private(set) var lastEqual: MonotonicTime?
-    /// The digest that both the peer and this node have, and the time since which their digests have matched.
+    /// The digest on which the peer and this node agree, and since when they have agreed.
     package private(set) var agreement: (digest: UInt64, since: MonotonicTime)?
 
     package init() {}

@@ -1,8 +1,8 @@
 import DequeModule
 import Model
 
-/// Messages between event loops that wait until the send window to a peer has room. They are sent before replicated
-/// records.
+/// A queue of messages from this node's event loops to the event loops of a peer. The messages wait here until the send
+/// window has room. They are sent before replicated records.
 package struct EnvelopeQueue {
     private var envelopes = Deque<Envelope>()
     private var bytes = 0

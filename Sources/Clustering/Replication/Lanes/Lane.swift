@@ -11,7 +11,8 @@ struct Lane {
     let version: UInt8
     var window: SendWindow
     var inbound = ReceiveWindow()
-    /// Control items, which are sent before records: the start of the session, pull requests, and answers to the peer.
+    /// The queued control items: the start of the session, requests for records, and answers to the peer. They are sent
+    /// before any records.
     private(set) var control: [LaneItem] = []
     var peerMessages = EnvelopeQueue()
     var push = RecordPush()
@@ -24,13 +25,13 @@ struct Lane {
     var known = VersionVector()
     /// The epoch of the peer, which identifies its current process; nil until the peer has reported it.
     var epoch: Epoch?
-    /// Whether membership considers the peer alive.
+    /// Whether the membership protocol considers the peer alive.
     var isReachable = true
     /// Whether frames are currently blocked in one or both directions. The peer may still be considered alive, because
     /// that is decided by gossip.
     var isSilent = false
     private(set) var lastHeard: MonotonicTime
-    /// When the peer last granted credit.
+    /// When the peer last granted flow control credit.
     private(set) var lastCredit: MonotonicTime
     private var lastPulse: MonotonicTime
     private var lastReconnect: MonotonicTime
@@ -63,8 +64,8 @@ struct Lane {
         isReachable && control.isEmpty && !told.isPending && window.isIdle(for: time, at: now)
     }
 
-    /// Whether to reconnect, because one direction has been silent for `interval`. Attempts are at least `interval`
-    /// apart.
+    /// Whether to reconnect to the peer. This is true if one direction has been silent for `interval`, and the last
+    /// attempt is at least `interval` old.
     func needsConnection(after interval: Duration, at now: MonotonicTime) -> Bool {
         isReachable && now - lastReconnect >= interval && silence(at: now) >= interval
     }
@@ -74,8 +75,8 @@ struct Lane {
 
     /// Returns whether a heartbeat (pulse) is due, and if so, marks it as sent.
     ///
-    /// Heartbeats are sent even on a busy connection, because only they tell the peer what this node is missing. That
-    /// can be announcements from the peer, or records of a third node.
+    /// Heartbeats are sent even on a busy connection, because no other item tells the peer what this node is missing.
+    /// This node may be missing the peer's announcements, or the records of a third node.
     mutating func takePulse(after interval: Duration, at now: MonotonicTime) -> Bool {
         guard now - lastPulse >= interval else { return false }
         lastPulse = now
@@ -178,7 +179,7 @@ struct Lane {
         return header.encode(followedBy: body)
     }
 
-    /// Removes and returns the peer messages that can go back to their senders, oldest first. These are the unconfirmed
-    /// messages whose ``ReturnPolicy`` allows it.
+    /// Removes and returns the messages that event loops have sent to the peer and that the peer has not confirmed,
+    /// oldest first. A message is included only if its ``ReturnPolicy`` allows it to go back to its sender.
     mutating func returnUndeliverable() -> [Envelope] { window.returnUndeliverable() + peerMessages.removeReturnable() }
 }

@@ -32,7 +32,8 @@ struct LaneWatch {
     /// Whether the connection to a peer has been reported as down.
     func isDown(_ peer: NodeID) -> Bool { outages[peer]?.isReported == true }
 
-    /// Forgets all members that are not in `living`. The connection to a dead member does not matter.
+    /// Forgets the outages of all members that are not in `living`. The connection to a dead member is not expected to
+    /// work.
     mutating func keep(_ living: Set<NodeID>) {
         guard !outages.isEmpty else { return }
         outages = outages.filter { living.contains($0.key) }

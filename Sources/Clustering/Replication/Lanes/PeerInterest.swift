@@ -1,6 +1,6 @@
 import Model
 
-/// Which memory topics a peer's subscribers follow.
+/// The memory topics that the clients of a peer subscribe to.
 package struct PeerInterest {
     /// The version of the peer's subscribed filters that this node has; 0 for none.
     package private(set) var version: UInt64 = 0
@@ -12,10 +12,10 @@ package struct PeerInterest {
     /// The filters, sorted.
     package var filters: [TopicFilter] { wanted.filters }
 
-    /// Returns the high watermarks of the topics that the peer does not subscribe to yet.
+    /// Keeps only the high watermarks of topics that the peer does not subscribe to yet.
     ///
-    /// Topics that the peer already subscribes to are left out. In those topics, messages below the watermark may still
-    /// be on their way to the peer.
+    /// In a topic that the peer already subscribes to, messages below the watermark may still be on their way to the
+    /// peer.
     package mutating func unwanted(_ marks: [HighWatermark]) -> [HighWatermark] { marks.filter { !wants($0.topic) } }
 
     /// Applies a change since version `base`. If `base` is 0, replaces everything. Ignores the change if `base` is not

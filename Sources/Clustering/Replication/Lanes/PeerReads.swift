@@ -9,7 +9,8 @@ package struct PeerReads {
     /// Whether a log read is still running for the peer's previous repair request. Its result will be ignored.
     private var hasStaleRepairRead = false
 
-    /// A request for records that this node's current process did not write.
+    /// A peer's request for records that another process wrote: a process of another node, or an earlier process of
+    /// this node.
     private struct Pull {
         let origin: Origin
         var after: [UInt64]
@@ -80,7 +81,8 @@ package struct PeerReads {
 
     // MARK: Results
 
-    /// Converts the content of a ring buffer to items for the peer. Returns nil if the peer no longer needs it.
+    /// Converts messages that were read from a ring buffer to items for the peer. Returns nil if the peer is no longer
+    /// waiting for these messages.
     package mutating func makeItems(_ chunk: RingChunk) -> [LaneItem]? {
         guard let fetch, fetch.isReading, fetch.memoryPartition == chunk.memoryPartition else { return nil }
         self.fetch = nil
@@ -94,14 +96,14 @@ package struct PeerReads {
     }
 
     /// Converts records that were read from the log to items for the peer. `origin` is the process that wrote the
-    /// records. Returns nil if the peer is not pulling records of this origin.
+    /// records. Returns nil if the peer is not currently requesting the records of that process.
     package mutating func makeItems(_ chunk: JournalChunk, of origin: Origin) -> [LaneItem]? {
         guard pulls.first?.origin == origin else { return nil }
         let items = chunk.items(beyond: &pulls[0].after)
         pulls[0].next = chunk.next
         pulls[0].isReading = false
-        // The pull also ends if it reaches damaged records on this node. The peer may get those records from another
-        // node.
+        // The answer to the peer also ends at records that are damaged on this node. The peer may get those records
+        // from another node.
         guard chunk.isAtEnd || chunk.isHeldUp else { return items }
         pulls.removeFirst()
         return items + [.pulled(origin)]
@@ -110,8 +112,8 @@ package struct PeerReads {
     /// Converts a part of the log to items for a peer that has lost records. Returns nil if no such read is running.
     package mutating func receiveRepair(_ chunk: JournalChunk) -> [LaneItem]? {
         if hasStaleRepairRead {
-            // This chunk was read for an earlier request, which a new request has replaced. Continuing from the end of
-            // the chunk would skip records that the new request needs.
+            // This chunk was read for an old request, and the peer has sent a new request since then. Ignore the chunk:
+            // continuing from its end would skip records that the new request needs.
             hasStaleRepairRead = false
             return []
         }

@@ -35,11 +35,10 @@ package struct ReceiveWindow {
     /// How many received frames are not durable yet.
     package var unsyncedCount: Int { unsynced.count }
 
-    /// Accepts the next frame. Returns false if the frame is a duplicate or if an earlier one is missing.
+    /// Accepts the next frame. Returns false if the frame is a duplicate or if an earlier frame is missing.
     ///
-    /// - Parameter delay: the size of the frame, and the latest time for its acknowledgement. Until then, the
-    ///   acknowledgement can wait for the frame's records to be synced. If `delay` is nil, the acknowledgement is due
-    ///   at once.
+    /// - Parameter delay: the size of the frame, and the deadline for acknowledging it. The delay gives this node time
+    ///   to sync the frame's records first. If `delay` is nil, the acknowledgement is due at once.
     package mutating func accept(_ number: UInt64, delay: (bytes: Int, end: MonotonicTime)? = nil) -> Bool {
         let isNext = number == received + 1
         if isNext { received = number }
@@ -52,16 +51,17 @@ package struct ReceiveWindow {
         return isNext
     }
 
-    /// Makes the delayed acknowledgement due if its deadline has passed.
+    /// If the deadline of a delayed acknowledgement has passed, notes that the acknowledgement must be sent now.
     package mutating func advance(to now: MonotonicTime) {
         if now >= nextDeadline { owesAcknowledgement = true }
     }
 
-    /// Notes what must be synced before the last frame is durable.
+    /// Notes what must be synced before the most recently received frame counts as durable.
     ///
     /// - Parameters:
     ///   - sequence: the last local sequence number of the frame's records; 0 for none.
-    ///   - early: the last refused position in each slot (hash bucket of topics).
+    ///   - early: the frame's records that were refused because earlier records are missing. Holds the last refused
+    ///     position in each slot (hash bucket of topics).
     package mutating func awaitSync(of sequence: UInt64, early: [Slot: UInt64]) {
         let sequence = max(sequence, unsynced.last?.sequence ?? 0)
         unsynced.append(UnsyncedFrame(number: received, sequence: sequence, early: early))
@@ -82,7 +82,8 @@ package struct ReceiveWindow {
         owesAcknowledgement = true
     }
 
-    /// Notes that a frame was sent. Every frame contains the acknowledgements.
+    /// Notes that a frame was sent to the peer. No acknowledgement is due after that, because every frame carries the
+    /// current acknowledgements.
     package mutating func acknowledged() {
         owesAcknowledgement = false
         delayed = (0, 0)

@@ -1,16 +1,17 @@
 import DequeModule
 import Model
 
-/// Selects which of this node's own records a peer gets next. They come from memory if the peer is almost up to date,
-/// otherwise from the log.
+/// Decides which of this node's own records to send to a peer next. The records come from memory if the peer is almost
+/// up to date, and from the log otherwise.
 ///
-/// This type also queues items that were read for the peer from the log or a ring buffer. The queued items are sent
+/// This type also queues the items that were read for the peer from the log or from a ring buffer. These items are sent
 /// first.
 package struct RecordPush {
     private enum Source {
         /// The peer has not reported yet which records it has.
         case unstarted
-        /// Records come from memory. The index counts all records that this node has written since it started.
+        /// Records come from memory. `index` refers to the next record to send; it counts from the first record that
+        /// this process wrote.
         case tail(index: Int)
         /// Records come from the log, starting at this local sequence number. `isReading` is true while a read is
         /// running.
@@ -18,8 +19,7 @@ package struct RecordPush {
     }
 
     private var source = Source.unstarted
-    /// For each slot (hash bucket of topics), the last position that the peer already has or that is on its way to the
-    /// peer.
+    /// For each slot (hash bucket of topics), the position of the last record that the peer has or that was sent to it.
     private var after = [UInt64](repeating: 0, count: Slot.count)
     /// All of this node's records up to this local sequence number were sent.
     package private(set) var through: UInt64 = 0
@@ -27,10 +27,11 @@ package struct RecordPush {
     private var prepared = Deque<LaneItem>()
     /// The value that ``through`` will have once all items in `prepared` are sent.
     private var preparedThrough: UInt64 = 0
-    /// How many reads were running when the push restarted. Their results are ignored.
+    /// How many log reads were still running when the push to the peer was restarted. The results of these reads are
+    /// ignored.
     private var staleReads = 0
-    /// Whether records were skipped while the log was read for this peer, because they are no longer retained. The flag
-    /// is cleared when the reading reaches the end of the log.
+    /// Whether reading the log for this peer has skipped records that are no longer retained. The flag is cleared at
+    /// the end of the log.
     private var omitsRecords = false
     /// When to retry reading damaged records from the log.
     private var heldUpUntil = MonotonicTime.zero
@@ -38,8 +39,8 @@ package struct RecordPush {
     private var highWatermarks: [TopicName: HighWatermark] = [:]
     /// Whether records of memory topics may have been evicted before they were sent.
     private var hasSkippedRecords = false
-    /// Whether the peer runs a version that is too old for the next item. If so, the peer gets nothing more until it is
-    /// upgraded.
+    /// Whether the next item needs a newer wire format than the peer supports. If so, the peer gets nothing more until
+    /// it is upgraded.
     package private(set) var isOutdated = false
 
     package init() {}
@@ -97,8 +98,8 @@ package struct RecordPush {
             if prepared.isEmpty { prepared = [] }  // Releases the memory.
         }
         guard prepared.isEmpty else { return false }
-        // Advance `through` only after all prepared items are sent. Otherwise, this node would assume that the peer has
-        // all the items when it has synced only some.
+        // Advance `through` only after all items in `prepared` are sent. Otherwise, the peer could sync just some of
+        // these items, and this node would conclude that the peer has all of them.
         through = max(through, preparedThrough)
         return fillFromMemory(&body, from: tail, interest: &interest)
     }
@@ -109,7 +110,7 @@ package struct RecordPush {
         guard case .tail(var position) = source else { return false }
         guard position >= tail.base else {
             source = .log(from: through + 1, isReading: false)
-            // The log has no records of memory topics.
+            // Messages of memory topics are not in the log, so reading from the log skips them.
             hasSkippedRecords = true
             return false
         }
@@ -141,8 +142,9 @@ package struct RecordPush {
         return body.isEmpty && !isOutdated
     }
 
-    /// Returns the high watermarks to send for the topics that the peer follows. Normally, only the watermarks that
-    /// changed since the last call are returned. If messages may have been skipped, all watermarks are returned.
+    /// Returns the high watermarks (last offsets) to send for the topics that the peer subscribes to. Normally, only
+    /// the watermarks that changed since the last call are returned. If messages may have been skipped, all watermarks
+    /// are returned.
     package mutating func takeHighWatermarks(_ interest: inout PeerInterest, ledger: any ReplicaLedger)
         -> [HighWatermark]
     {
@@ -185,8 +187,8 @@ package struct RecordPush {
         // `preparedThrough` until the end of the log.
         omitsRecords = !chunk.isAtEnd && (chunk.omitsRecords || omitsRecords)
         if !omitsRecords { preparedThrough = chunk.next - 1 }
-        // Switch to the records in memory only at the end of the log. The peer must be told which positions no longer
-        // exist, and only a read of the log finds them.
+        // Switch from the log to the records in memory only when the read has reached the end of the log. The peer must
+        // be told which records no longer exist, and only a read of the log finds that out.
         if chunk.isAtEnd, let position = tail.index(from: chunk.next) {
             source = .tail(index: position)
         } else {
@@ -207,7 +209,8 @@ package struct RecordPush {
         return true
     }
 
-    /// Adds items that were read for the peer. They are sent before any more of this node's records.
+    /// Queues items that were read for the peer. They are sent first, and then this node continues with its own
+    /// records.
     package mutating func append(_ items: [LaneItem]) { prepared += items }
 }
 
@@ -221,7 +224,8 @@ extension JournalChunk {
         for item in items {
             switch item {
             case .record(let record):
-                // If the read started before the push restarted, the peer may have some of the records already.
+                // If this log read started before the push was restarted, the peer may already have some of the
+                // records.
                 guard record.position > positions[Int(record.slot.index)] else { continue }
                 positions[Int(record.slot.index)] = record.position
                 lacking.append(.record(record))

@@ -7,14 +7,15 @@ package struct RecordTail {
     private var records = Deque<Sequenced>()
     private var bytes = 0
     private let limit: Int
-    /// How many records were removed.
+    /// How many old records have been removed so far. This is also the index of the oldest record that is still in
+    /// memory.
     package private(set) var base = 0
-    /// All records that this node wrote with this local sequence number or a higher one are still in memory.
+    /// From this local sequence number onward, all records that this node wrote are still in memory.
     package private(set) var coveredFrom: UInt64
     /// The local sequence number of the newest record.
     package private(set) var lastSequence: UInt64
-    /// For each slot (hash bucket of topics), the last position that is no longer in memory. A peer that has not
-    /// reached this position gets its records from the log.
+    /// For each slot (hash bucket of topics), the position of the last record that was removed from memory. If a peer
+    /// does not have that record yet, this node must read the log for it.
     package private(set) var positionsBefore: [UInt64]
 
     package init(limit: Int, coveredFrom: UInt64, positions: [UInt64]) {

@@ -15,9 +15,10 @@ package struct SendWindow {
     private var durable: UInt64 = 0
     /// The peer's flow control limit: how many bytes may be in flight to it.
     package var credit: UInt64 = 64 * 1_024
-    /// When `received` last advanced, or when the unacknowledged frames were last resent.
+    /// When the peer last acknowledged a new frame, or when the unacknowledged frames were last resent.
     private var lastProgress: MonotonicTime
-    /// When `received` last advanced, or when the first unacknowledged frame was sent.
+    /// When the peer last acknowledged a new frame. If no frames were in flight, the time restarts when the next frame
+    /// is sent.
     private var lastReceipt: MonotonicTime
     /// The peer has synced all of this node's records up to this local sequence number.
     package private(set) var ownDurable: UInt64 = 0
@@ -56,10 +57,9 @@ package struct SendWindow {
         return (frame.sequence, frame.body)
     }
 
-    /// Processes the peer's acknowledgements. Ignores impossible values.
+    /// Processes the peer's acknowledgements. Ignores numbers that cannot be valid.
     ///
-    /// - Returns: the version of this node's presence that the peer has now; nil if the peer has received no new
-    ///   frames.
+    /// - Returns: the version of this node's presence that the peer now has; nil if no new frame was acknowledged.
     package mutating func acknowledge(received: UInt64, durable: UInt64, at now: MonotonicTime) -> UInt64? {
         guard received < nextSequence, durable <= received else { return nil }
         var presence: UInt64?
@@ -123,15 +123,15 @@ package struct SendWindow {
 
     /// Resets `ownDurable`, which says how far the peer has synced this node's records. Called when the push restarts.
     ///
-    /// Frames that were sent before this call no longer advance `ownDurable` when they are acknowledged. The peer may
+    /// Acknowledgements of frames that were sent before this call no longer advance `ownDurable`, because the peer may
     /// lack records that precede those frames.
     package mutating func restart(ownDurable: UInt64) {
         unsynced = unsynced.map { ($0.sequence, 0) }
         self.ownDurable = ownDurable
     }
 
-    /// Notes that the peer needs none of the unsent records up to the local sequence number `sequence`. If the peer has
-    /// synced all frames, these records count as synced too.
+    /// Notes that the records up to the local sequence number `sequence` were either sent, or skipped because the peer
+    /// does not need them. If the peer has synced all frames, the skipped records count as synced too.
     package mutating func passedOver(through sequence: UInt64) {
         if unsynced.isEmpty { ownDurable = max(ownDurable, sequence) }
     }
@@ -141,9 +141,9 @@ package struct SendWindow {
 private struct SentFrame {
     let sequence: UInt64
     private(set) var body: [UInt8]
-    /// The version of this node's presence that the peer has after this frame.
+    /// The version of this node's presence that the peer will have once it receives this frame.
     let presence: UInt64
-    /// The peer messages in the body that can be removed, in order.
+    /// The messages between event loops in this frame that may be taken out and returned to their senders, in order.
     private(set) var returnable: [SentEnvelope]
 
     init(sequence: UInt64, body: FrameBody, presence: UInt64) {
@@ -165,7 +165,7 @@ private struct SentFrame {
     }
 }
 
-/// A peer message in a frame, and the range of its item in the frame's body.
+/// A message between event loops that was put into a frame, and the message's byte range in the frame's body.
 package struct SentEnvelope {
     package let range: Range<Int>
     package let envelope: Envelope

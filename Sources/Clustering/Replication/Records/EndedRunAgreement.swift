@@ -23,7 +23,7 @@ package struct EndedRunAgreement {
         /// support cursor entries that cover several ended runs. An older build would misread these entries, and resend
         /// messages that the client already has.
         package let canAgree: Bool
-        /// The digest that both the peer and this node have, and the time since which their digests have matched.
+        /// The digest on which the peer and this node agree, and since when they have agreed.
         package let agreement: (digest: UInt64, since: MonotonicTime)?
 
         package init(node: NodeID, canAgree: Bool, agreement: (digest: UInt64, since: MonotonicTime)?) {

@@ -31,8 +31,8 @@ package struct RecordPulls {
         pulls[origin]!.hasBroughtRecords = true
     }
 
-    /// Ends a pull, because the peer has sent everything that it has. If the peer had no new records, the pull ends
-    /// only after `pause`, so that the next peer is not asked immediately.
+    /// Ends a pull (a request for records), because the peer has sent everything that it has. If the peer had no new
+    /// records, the pull ends only after `pause`. This keeps the node from asking the next peer immediately.
     ///
     /// - Returns: whether the pull has ended.
     package mutating func finished(

@@ -7,10 +7,11 @@ struct RepairRequest {
     private(set) var pieces: [Piece]
     /// When the request was added.
     let since: MonotonicTime
-    /// Whether this node has reported to its log that the missing records may exist only on unreachable nodes.
+    /// Whether the log has been told that the missing records are unavailable for now: only unreachable nodes may still
+    /// have them.
     var isUnavailable = false
 
-    /// Missing positions, and the nodes that do not have them.
+    /// A range of missing records, and the nodes that have answered that they do not have these records.
     struct Piece: Equatable {
         var range: ClosedRange<UInt64>
         var refused: [NodeID] = []
@@ -51,7 +52,7 @@ struct RepairRequest {
         pieces.contains { piece in nodes.contains { !piece.refused.contains($0) } }
     }
 
-    /// The first missing range about which the node has not answered yet.
+    /// The first missing range for which the node has not yet sent an answer.
     func next(for node: NodeID) -> AbsentRange? {
         guard let piece = pieces.first(where: { !$0.refused.contains(node) }) else { return nil }
         return AbsentRange(

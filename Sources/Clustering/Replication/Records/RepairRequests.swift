@@ -9,8 +9,8 @@ package struct RepairRequests {
     private var requests: [RepairRequest] = []
     /// Records that have arrived but were not passed to the log yet.
     private var recovered: [Record] = []
-    /// The range that each peer was asked for. `at` is the time of the last progress: when the request was sent, or
-    /// when the peer last delivered a missing record.
+    /// For each peer, the range of records that it was asked for. `at` is the time of the last progress: either the
+    /// request was sent, or the peer delivered a missing record.
     private var asked: [NodeID: (run: AbsentRange, at: MonotonicTime)] = [:]
 
     package init() {}

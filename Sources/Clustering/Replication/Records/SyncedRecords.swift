@@ -10,8 +10,8 @@ package struct SyncedRecords {
     private var unsynced = Deque<(sequence: UInt64, origin: Origin, slot: Slot, position: UInt64, bytes: Int)>()
     /// The approximate size of the unsynced records, in bytes.
     package private(set) var unsyncedBytes = 0
-    /// Ranges of positions that no longer exist and are skipped. `vector` advances past a range once the log is synced
-    /// up to the `sequence` of that range.
+    /// Ranges of records that no longer exist and must be skipped. `vector` advances past a range once the log is
+    /// synced up to the `sequence` of that range.
     private var absent: [(sequence: UInt64, run: AbsentRange)] = []
     /// Used to detect a stalled disk: the time when the last sync finished. If the disk was idle, this is the time when
     /// new records arrived.
@@ -34,9 +34,9 @@ package struct SyncedRecords {
         }
     }
 
-    /// Skips positions that no longer exist. This takes effect when everything up to `sequence` is synced.
+    /// Skips a range of records that no longer exist. The skip takes effect once the log is synced up to `sequence`.
     ///
-    /// - Returns: whether it took effect at once.
+    /// - Returns: whether the skip took effect at once.
     package mutating func skip(_ run: AbsentRange, after sequence: UInt64) -> Bool {
         guard sequence <= through else {
             absent.append((sequence, run))

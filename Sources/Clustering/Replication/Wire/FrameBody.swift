@@ -10,8 +10,8 @@ package struct FrameBody {
     private let itemLimit: Int
     /// The sizes of the refused items, in bytes.
     package private(set) var refused: [Int] = []
-    /// The peer messages in this body that may go back to their senders, as long as the peer has not received the
-    /// frame.
+    /// The messages between event loops in this body that may still be returned to their senders. That is possible
+    /// until the peer has received the frame.
     package private(set) var returnable: [SentEnvelope] = []
 
     /// - Parameter frameLimit: the maximum size of a frame between two nodes, in bytes.
@@ -20,8 +20,8 @@ package struct FrameBody {
         itemLimit = Self.itemLimit(frameLimit: frameLimit)
     }
 
-    /// The maximum size of an item, in bytes. It leaves room for the header and for the items already in the frame, so
-    /// that the frame never exceeds `frameLimit`.
+    /// The maximum size of an item, in bytes. An item of this size still fits into `frameLimit`, together with the
+    /// frame's header and the items that are already in the frame.
     package static func itemLimit(frameLimit: Int) -> Int {
         frameLimit - LaneFrame.maximumHeaderBytes - LaneFrame.targetBytes
     }
@@ -43,8 +43,8 @@ package struct FrameBody {
 
     /// Appends an item. If the item is too large for any frame, adds its size to ``refused`` instead.
     ///
-    /// In place of a record that is too large, the frame says that the record's position no longer exists. The peer can
-    /// then accept the records that follow.
+    /// If the refused item is a record, the frame tells the peer that this record no longer exists. The peer can then
+    /// accept the records that follow.
     package mutating func append(_ item: LaneItem) {
         precondition(!isFull, "the frame body is already full")
         if isEmpty { writer = ByteWriter(reservingCapacity: 512) }

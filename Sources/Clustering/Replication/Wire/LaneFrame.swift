@@ -20,9 +20,10 @@ package struct LaneFrame: Sendable {
     package var sequence: UInt64
     /// Acknowledges receipt: the number of the last frame that has arrived in order from the other node.
     package var received: UInt64
-    /// Acknowledges a sync: the number of the last frame from the other node whose records are all synced.
+    /// The number of the last frame from the other node that is durable here: all of its records are synced to disk.
     package var durable: UInt64
-    /// Flow control: how many bytes the other node may send after the frame with the number `received`.
+    /// Flow control: how many more bytes the other node may send. The count starts after the frame whose number is in
+    /// `received`.
     package var credit: UInt64
     package var items: [LaneItem]
 
@@ -38,8 +39,8 @@ package struct LaneFrame: Sendable {
         self.items = items
     }
 
-    /// Whether the frame contains only messages of disk topics. The receiver will soon acknowledge that it has synced
-    /// them. So it does not need to acknowledge their arrival separately.
+    /// Whether the frame contains only messages of disk topics. If so, the receiver need not acknowledge the frame when
+    /// it arrives, because it will soon acknowledge that the frame is synced.
     var hasOnlyDiskMessages: Bool {
         items.allSatisfy { item in
             switch item {
@@ -50,7 +51,7 @@ package struct LaneFrame: Sendable {
         }
     }
 
-    /// - Parameter body: encoded items that follow ``items``.
+    /// - Parameter body: more items, already encoded. They are written after ``items``.
     package func encode(followedBy body: [UInt8] = []) -> [UInt8] {
         var writer = ByteWriter(reservingCapacity: Self.maximumHeaderBytes + body.count)
         writer.u8(version)

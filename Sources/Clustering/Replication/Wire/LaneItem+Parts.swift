@@ -5,8 +5,8 @@ import Model
 extension LaneItem {
     /// The approximate size of a part in bytes, for lists that the peer reassembles.
     static let partBytes = 32_768
-    /// The approximate size of a part in bytes, for lists in which each part replaces the previous one. Most of these
-    /// lists fit into one item.
+    /// The approximate size of one part in bytes, for lists in which a part can replace the previous part at the peer.
+    /// The size is large, so that most of these lists are not split.
     static let wholeBytes = 1_024 * 1_024
 
     /// The changes that turn version `base` of the sender's interest (its subscribed filters) into `version`. If `base`

@@ -5,10 +5,10 @@ package enum LaneItem: Sendable {
     /// Starts a session. Contains the last positions that the sender has synced, and the epoch that identifies the
     /// sender's process.
     case start(VersionVector, epoch: Epoch)
-    /// A record. The sender wrote it, or the receiver has pulled it, or it is part of a snapshot of the cluster
-    /// metadata.
+    /// A record. It is sent in three cases: the sender wrote it, the receiver has requested it, or it is part of a
+    /// snapshot of the cluster metadata.
     case record(Record)
-    /// Positions that no longer exist.
+    /// Tells the receiver that the records in this range no longer exist.
     case absent(AbsentRange)
     /// The last positions that the sender has synced. A node sends them when the peer's digest (a hash of these
     /// positions) differs from its own.
@@ -16,38 +16,39 @@ package enum LaneItem: Sendable {
     /// Requests the records that one process (the origin) wrote after these positions. There is one position for each
     /// slot (hash bucket of topics).
     case pull(Origin, after: [UInt64])
-    /// Ends a pull. If the receiver still lacks records, it asks again.
+    /// Ends the answer to a `pull` request. If the receiver still lacks records, it asks again.
     case pulled(Origin)
-    /// A heartbeat.
+    /// A heartbeat. It tells the receiver what the sending node has:
     ///
-    /// - `digest` is a hash of how far the sender has synced the records of processes that are not pushing to it.
-    /// - `interest` is the version of the receiver's subscribed filters that the sender has.
-    /// - `presence` is the version of the receiver's presence set that the sender has.
+    /// - `digest` is a hash of the synced positions of all processes that do not push their records to the sending
+    ///   node.
+    /// - `interest` is the version of its copy of the receiver's subscribed filters.
+    /// - `presence` is the version of its copy of the receiver's presence set.
     case pulse(digest: UInt64, interest: UInt64, presence: UInt64?)
     /// The changes that turn version `base` of the sender's interest (its subscribed filters) into `version`. If `base`
     /// is 0, they replace everything.
     case interest(base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter])
-    /// Confirms this version of the receiver's interest (its subscribed filters). Contains the high watermarks of the
-    /// memory topics that the sender now starts to forward.
+    /// Confirms that the sender has this version of the receiver's subscribed filters. Contains the high watermarks
+    /// (last offsets) of the memory topics that the sender now starts to forward.
     case interestConfirmed(version: UInt64, highWatermarks: [HighWatermark])
-    /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out. A count of 0
-    /// means that this item continues the previous one.
+    /// How many subscribers each topic has on the sender's node. Topics without subscribers are left out. A long list
+    /// is split into several items, and an entry with a count of 0 marks an item as a continuation.
     case subscribers([TopicName: UInt64])
-    /// The last offsets in the sender's memory topics. All messages up to these offsets were sent or are in the
-    /// sender's ring buffers.
+    /// The last offsets in the sender's memory topics. Each message up to these offsets has either been sent, or can be
+    /// requested from the sender's ring buffers.
     case highWatermarks([HighWatermark])
     /// Requests the messages after an offset from the receiver's ring buffer.
     case fetch(MemoryPartition, after: UInt64)
     /// Offsets that the sender's ring buffer no longer has.
     case lost(MemoryPartition, ClosedRange<UInt64>)
-    /// Ends a fetch. If the receiver still lacks messages, it asks again.
+    /// Ends the answer to a `fetch` request. If the receiver still lacks messages, it asks again.
     case fetched(MemoryPartition)
     /// Presence changes on the sender's node since version `base`. Each change increments the version.
     case presence(base: UInt64, [PresenceChange])
     /// One part of the sender's full presence set. Together, the parts replace what the receiver has.
     case presenceSet(version: UInt64, isFirst: Bool, isLast: Bool, [(key: PresenceKey, entry: PresenceEntry)])
-    /// A message from one of the sender's event loops to the receiver's event loop with this number. Only event loops
-    /// can decode it.
+    /// A message from an event loop on the sending node to event loop number `loop` on the receiving node. Only event
+    /// loops can decode the bytes.
     case peerMessage(loop: Int, [UInt8])
     /// Requests records that the sender has lost because its log is damaged.
     case repair(AbsentRange)
@@ -55,8 +56,8 @@ package enum LaneItem: Sendable {
     case repaired(AbsentRange)
     /// The time on the sender's clock.
     case clock(WallTime)
-    /// Ends a frame and signals that no publisher is waiting for its records. The receiver may sync the records later,
-    /// together with others.
+    /// The last item of a frame, if no publisher is waiting for the frame's records. The receiver may then sync these
+    /// records later, together with other records.
     case deferSync
 }
 
