@@ -59,7 +59,8 @@ package struct Authentication: Sendable {
         return verifier.verify(token, at: wall)
     }
 
-    /// The principal of clients without credentials. They share one value, so its roles are stored only once.
+    /// The principal (user and roles) of clients without credentials. All these clients share this one value, to save
+    /// memory.
     let anonymous: Principal?
 
     /// Authenticates a request.

@@ -52,8 +52,8 @@ package struct HostNames: Sendable {
         return String(host.hasSuffix(".") ? host.dropLast() : host)
     }
 
-    /// A fast path for `HOST` and `HOST:PORT` where the host is canonical already, as in nearly all requests. Returns
-    /// nil for anything else.
+    /// Extracts the host from `HOST` or `HOST:PORT` if the host needs no normalization. This fast path covers nearly
+    /// all requests. Returns nil for anything else.
     private static func plainHost(of authority: String) -> String? {
         func isDigit(_ byte: UInt8) -> Bool { ("0"..."9").contains(Unicode.Scalar(byte)) }
         func isPlain(_ byte: UInt8) -> Bool {

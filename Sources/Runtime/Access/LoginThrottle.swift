@@ -16,7 +16,8 @@ package struct LoginThrottle: Sendable {
     package static let maximumDelay: Duration = .seconds(60)
     /// A failure count is kept at least this long after the last failure, unless `capacity` is reached.
     package static let failureLifetime: Duration = .seconds(900)
-    /// The maximum number of counters in `recent`. When `recent` is full, it replaces `older` and starts empty.
+    /// The maximum number of failure counters in `recent`. When the limit is reached, the counters in `older` are
+    /// dropped, and those in `recent` move to `older`.
     package static let capacity = 10_000
 
     private enum Key: Hashable {

@@ -120,7 +120,8 @@ final class PublicKey: @unchecked Sendable {
         UnsafeRawPointer(text.utf8Start).assumingMemoryBound(to: CChar.self)
     }
 
-    /// Creates a key of a type from its parameters; nil if they are not valid.
+    /// Creates an OpenSSL key of the type `kind`. `addNumbers` supplies the key's parameters. Returns nil if they are
+    /// invalid.
     private static func build(_ kind: String, _ addNumbers: (OpaquePointer) -> Bool) -> OpaquePointer? {
         guard let builder = OSSL_PARAM_BLD_new() else { return nil }
         defer { OSSL_PARAM_BLD_free(builder) }

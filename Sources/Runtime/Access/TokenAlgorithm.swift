@@ -27,8 +27,8 @@ package enum TokenAlgorithm: String, CaseIterable, Sendable {
         }
     }
 
-    /// The algorithm that stands for all algorithms with the same kind of key. For example, HS256, HS384 and HS512 all
-    /// give HS256. All RSA algorithms give RS256. Every other algorithm gives itself.
+    /// One representative for all algorithms that use the same kind of key: HS256 for all HMAC algorithms, and RS256
+    /// for all RSA algorithms. Every other algorithm represents itself.
     var family: TokenAlgorithm {
         switch self {
         case .hs256, .hs384, .hs512: .hs256

@@ -4,7 +4,8 @@ import Model
 /// The conditions under which a login token can be exchanged for a newer one.
 package struct TokenRenewal: Sendable {
     let deadline: WallTime
-    /// The identifier of the password that was used to log in. It must still be the user's password.
+    /// Identifies the password that the user logged in with. If the password has changed since then, the token cannot
+    /// be renewed.
     let passwordID: String
 }
 

@@ -86,8 +86,8 @@ package final class AuditLog: Sendable {
         let (result, isNew) = ledger.sequence(from: nil) { sequencer, batch in
             let isNew = sequencer.registry.topic(.audit) == nil
             if isNew {
-                // The topic's permission mask lets everybody read. Only the roles decide who can actually read the
-                // topic.
+                // Let the topic's own permissions allow reading for everybody, so that access depends only on the
+                // user's roles.
                 let settings = TopicSettings(
                     retention: Self.retention,
                     permission: PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read]))

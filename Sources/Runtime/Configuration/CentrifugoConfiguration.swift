@@ -43,9 +43,8 @@ package struct CentrifugoConfiguration: Sendable {
         try file.refuseUnsupported()
     }
 
-    /// Reserves the topics of Pusher apps, so that Centrifugo's namespace permissions do not apply to them. An app with
-    /// an empty topic prefix reserves nothing, because an empty prefix means that the app shares its topics with other
-    /// clients.
+    /// Excludes the topics of Pusher apps from Centrifugo's namespace permissions. An app with an empty topic prefix is
+    /// skipped, because such an app shares its topics with other clients.
     mutating func reserveTopics(of apps: [PusherApp.Settings]) {
         guard !settings.usesRoles else { return }
         let prefixes: [String] = apps.flatMap { [$0.namespace.publicPrefix, $0.namespace.privatePrefix] }

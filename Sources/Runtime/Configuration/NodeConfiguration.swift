@@ -68,8 +68,7 @@ package struct NodeConfiguration: Sendable {
     /// How fast the background check for disk damage reads the log's closed segments, in bytes per second; default 4
     /// MiB. 0 disables the check.
     package var scrubBytesPerSecond: Int
-    /// The background check for disk damage starts a pass over the whole log at most once in this interval; default 1
-    /// h.
+    /// The minimum time between the starts of two background checks of the whole log for disk damage; default 1 h.
     package var scrubInterval: Duration
     package var logLevel: Logger.Level
     package var logFormat: LogFormat

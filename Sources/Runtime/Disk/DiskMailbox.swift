@@ -40,7 +40,8 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
     /// Enqueues an element without waking the consumer. Returns whether the caller must call ``wake()``.
     package func enqueue(_ element: Element, _ urgency: Urgency = .now) -> Bool {
         let (isUrgent, wasWakeRequested) = add(element, urgency)
-        // If a wakeup was requested before, the consumer is awake or about to be woken.
+        // Only the first urgent element needs a wakeup. For later ones, the consumer is already awake or about to be
+        // woken.
         return isUrgent && !wasWakeRequested
     }
 
@@ -64,15 +65,15 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         return isWakeRequested
     }
 
-    /// How long an element may wait for the consumer, least urgent first.
+    /// How urgently an element needs the consumer's attention. The least urgent case comes first.
     package enum Urgency: Comparable {
         /// Never wakes the consumer. The element is picked up with the next urgent element, or at the consumer's next
         /// deadline.
         case sometime
         /// Wakes the consumer, unless it is due to wake up soon anyway.
         case soon
-        /// More urgent than ``soon``. The consumer can set its threshold so that these elements wake it and ``soon``
-        /// elements do not.
+        /// An urgency between ``soon`` and ``now``. It still wakes a consumer that has raised its threshold to ignore
+        /// ``soon``.
         case sooner
         /// Always wakes the consumer.
         case now
@@ -82,15 +83,16 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
     /// up and immediately blocks on that lock.
     package func wake() { pthread_cond_signal(condition) }
 
-    /// Removes and returns all elements, in order. Waits until an urgent element arrives or the deadline passes.
+    /// Waits until an urgent element arrives or the deadline passes. Then removes and returns all elements, in order.
     ///
-    /// - Parameter wakeThreshold: only elements that are more urgent than this end the wait. Raise it if the deadline
-    ///   is near.
+    /// - Parameter wakeThreshold: an element ends the wait only if its urgency is above this threshold. If the deadline
+    ///   is near anyway, pass a higher threshold to save wakeups.
     package func drain(until deadline: MonotonicTime, wakingAbove wakeThreshold: Urgency = .sometime) -> [Element] {
         pthread_mutex_lock(mutex)
         defer { pthread_mutex_unlock(mutex) }
         self.wakeThreshold = wakeThreshold
-        // An element that did not wake the consumer under the previous threshold may exceed the new threshold.
+        // The threshold may be lower than before. An element that is already queued may now be urgent enough to end the
+        // wait.
         if highestQuietUrgency > wakeThreshold { isWakeRequested = true }
         var end = timespec(
             tv_sec: Int(deadline.nanoseconds / 1_000_000_000), tv_nsec: Int(deadline.nanoseconds % 1_000_000_000))

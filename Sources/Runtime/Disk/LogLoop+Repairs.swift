@@ -9,15 +9,16 @@ extension LogLoop {
         do { report(try log.beginRepairs()) } catch { notify(.maintenanceFailed(error)) }
     }
 
-    /// Returns the next part of the closed segments that the scrub must check. Returns nil if the scrub has checked
-    /// them all.
+    /// Returns the next part of the closed segments to check for disk damage. Returns nil when all of them have been
+    /// checked.
     mutating func beginScrub() -> ScrubTicket? {
         let ticket = log.beginScrub()
         if ticket == nil { endScrubPass() } else { scrubAt = .distantFuture }
         return ticket
     }
 
-    /// Records the result of a check, and schedules the next one according to the scrub rate.
+    /// Records the result of checking one part of the log for damage. Schedules the next check so that `scrubRate` is
+    /// not exceeded.
     mutating func completeScrub(_ result: Result<ScrubOutcome, StorageError>) {
         let now = clocks().monotonic
         do {
@@ -38,13 +39,13 @@ extension LogLoop {
         reportCounters()
     }
 
-    /// Examines the segments in which a read or the scrub found an error.
+    /// Examines the segments that may be damaged: a read or the background check (scrub) has found an error in them.
     mutating func examine() {
         do { report(try log.examineSuspects()) } catch { notify(.maintenanceFailed(error)) }
     }
 
-    /// Writes recovered records back to the damaged segments. A segment is written once peers have answered all
-    /// requests for it.
+    /// Writes recovered records back to the damaged segments. A segment is rewritten once the peers have answered all
+    /// requests for its lost records.
     mutating func writeRepairs() {
         guard !hasFailed else { return }
         do {

@@ -8,14 +8,14 @@ struct LogLoop: ~Copyable {
     let settings: LogThread.Settings
     let clocks: @Sendable () -> Now
     let notify: @Sendable (LogThread.Notice) -> Void
-    /// Sequenced records that are not written yet.
+    /// Records that have a sequence number but are not written to the log yet.
     private var pending = Deque<Sequenced>()
     private var reads: ReadQueue
     private var surveys: [(read: SurveyRead, reply: @Sendable (SurveyPage?) -> Void)] = []
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
     private var notifiedDurable: UInt64
-    /// The local sequence number of the last written record that needs an immediate sync.
+    /// The local sequence number of the newest written record for which a publisher awaits the sync.
     private var awaitedThrough: UInt64 = 0
     private var isStalled = false
     private var stallCause = StorageError.full
@@ -33,7 +33,8 @@ struct LogLoop: ~Copyable {
     /// The value is `.distantFuture` while no non-urgent records arrive.
     private var nextWriteAt = MonotonicTime.distantFuture
 
-    /// The longest time that non-urgent elements stay queued. See ``LogThread/enqueue(_:bytes:)``.
+    /// The longest time that the log thread sleeps, and so the longest wait for a command that does not wake it. See
+    /// ``LogThread/enqueue(_:bytes:)``.
     static let idleInterval = Duration.milliseconds(250)
     /// Approximate limit of one append, in bytes.
     private static let batchLimit = 1 << 20
@@ -105,8 +106,8 @@ struct LogLoop: ~Copyable {
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
         if let syncStartedAt, !isSlow, !hasFailed { next = min(next, syncStartedAt + settings.slowSyncLimit) }
-        // If the next sync is overdue, another sync is still running. No timer is needed then, because the thread is
-        // woken when the running sync ends.
+        // A sync is overdue only if the previous sync is still running. In that case no timer is needed, because the
+        // end of the previous sync wakes the thread.
         return syncAt > now ? min(next, syncAt) : next
     }
 
@@ -138,7 +139,8 @@ struct LogLoop: ~Copyable {
             return
         }
         let now = clocks().monotonic
-        // Records that were buffered before this write have already waited `writeDelay`.
+        // If the batch was collected before this write, its records may already have waited for `writeDelay`. Subtract
+        // that time from the sync delay.
         let waited = nextWriteAt <= now ? settings.writeDelay : .zero
         nextWriteAt = now + settings.writeDelay
         syncAt = min(syncAt, now + max(.zero, settings.syncDelay - waited))
@@ -228,8 +230,8 @@ struct LogLoop: ~Copyable {
         pending = []
     }
 
-    /// Appends a batch. If the disk is full, the append may use space that is reserved for this case. It does so only
-    /// if one of the pending records will free space, such as the deletion of a topic.
+    /// Appends a batch. If the disk is full, the append may use an emergency reserve of disk space. The reserve is used
+    /// only if a pending record will free space, for example by deleting a topic.
     private mutating func append(_ batch: [Sequenced]) throws(StorageError) {
         guard isStalled, pending.contains(where: \.record.makesRoom) else { return try log.append(batch) }
         try log.appendWithReserve(batch)
@@ -245,7 +247,7 @@ struct LogLoop: ~Copyable {
 
     private mutating func stall(_ error: StorageError) {
         retryAt = clocks().monotonic + settings.retryInterval
-        // Compact soon: messages may have expired meanwhile, which frees space.
+        // The disk is full, so compact soon. Compaction frees the space of any expired messages.
         if error == .full { compactAt = min(compactAt, retryAt) }
         guard !isStalled else { return }
         isStalled = true
@@ -302,9 +304,9 @@ struct LogLoop: ~Copyable {
         }
     }
 
-    /// - Parameter isRetry: true if the first attempt did not find a message at the position given by the index. The
-    ///   message was either moved or damaged. The retry finds out which of the two happened: it reads on the log
-    ///   thread, so no segment can change during the read.
+    /// - Parameter isRetry: true if the first attempt did not find a message at the position that the index gave.
+    ///   Either the message had just been moved, or it is damaged. To tell these cases apart, the retry reads on the
+    ///   log thread, where no segment can change during the read.
     private mutating func answer(
         _ read: TopicRead, isRetry: Bool = false, _ reply: @escaping ReadQueue.Reply<TopicPage>
     ) {
@@ -331,8 +333,8 @@ struct LogLoop: ~Copyable {
         case .page(.success(nil), let read, let reply): answer(read, isRetry: true, reply)
         case .page(.failure(let error), _, let reply): reply(.failure(error))
         case .scan(.success(let buffer), let scan, let reply):
-            // The scan may reach the end of the log, so it must see the records that were enqueued during the disk
-            // read.
+            // More records may have been queued during the disk read. Queue the scan again, so that it sees them if it
+            // reaches the end of the log.
             reads.resume(.journal(scan, reply, buffer))
         case .scan(.failure(let error), _, let reply): reply(.failure(error))
         case .scrub(let result): completeScrub(result)

@@ -10,8 +10,8 @@ import Synchronization
 package final class LogThread: Sendable {
     /// A notification to the log's owner, sent on the log thread.
     package enum Notice: Sendable {
-        /// All records up to this local sequence number are durable. `isAwaited` is false if nobody was waiting for
-        /// this sync (see ``Sequenced/isSyncDeferred``).
+        /// All records up to this local sequence number are synced to disk. `isAwaited` is false if no publisher was
+        /// waiting for this sync (see ``Sequenced/isSyncDeferred``).
         case durable(through: UInt64, isAwaited: Bool)
         /// Records cannot be written at present. They stay queued, and the log retries every `retryInterval`.
         case stalled(StorageError)
@@ -52,11 +52,12 @@ package final class LogThread: Sendable {
         package var slowSyncLimit: Duration = .seconds(3)
         /// How many bytes may be queued for writing before ``LogThread/hasRoom`` becomes false. Default 64 MiB.
         package var backlogLimit = 64 << 20
-        /// How many bytes of closed segments the scrub checks per second; 0 turns it off. Default 4 MiB.
+        /// How many bytes of closed segments the background check for disk damage (the scrub) reads per second. 0
+        /// disables the check. Default 4 MiB.
         package var scrubRate = 4 << 20
-        /// Minimum time between the starts of two scrub passes. Default 1 h.
+        /// The minimum time between the starts of two background checks of the whole log for disk damage. Default 1 h.
         package var scrubInterval: Duration = .seconds(3_600)
-        /// Delay between the node's start and the first scrub pass. Default 1 s.
+        /// The delay between the node's start and the first background check for disk damage (the scrub). Default 1 s.
         package var scrubDelay: Duration = .seconds(1)
 
         package init() {}
@@ -155,16 +156,17 @@ package final class LogThread: Sendable {
     /// Whether the write backlog is within its limit. Publishes must be refused while it is not.
     package var hasRoom: Bool { backlog.load(ordering: .relaxed) <= settings.backlogLimit }
 
-    /// Skips a range of journal positions whose records no longer exist on any node.
+    /// Tells the log not to expect a range of records, because no node has them any more.
     package func skip(_ run: AbsentRange) { mailbox.put(.skip(run)) }
 
-    /// Reads from a topic. `reply` is called on the log thread, once all records that the read covers are appended.
+    /// Reads messages from a topic. The read first waits until the requested records are appended to the log. `reply`
+    /// is called on the log thread.
     package func read(_ read: TopicRead, reply: @escaping @Sendable (Result<TopicPage, StorageError>) -> Void) {
         mailbox.put(.read(read, reply))
     }
 
-    /// Returns the file positions of messages. `reply` is called on the log thread, once all requested records are
-    /// appended.
+    /// Finds out where messages are stored on disk. The lookup first waits until the requested records are appended to
+    /// the log. `reply` is called on the log thread.
     package func survey(_ read: SurveyRead, reply: @escaping @Sendable (SurveyPage?) -> Void) {
         mailbox.put(.survey(read, reply))
     }
@@ -198,7 +200,8 @@ package final class LogThread: Sendable {
     /// Adds records that a peer returned for a damaged range.
     package func repair(_ records: [Record]) { mailbox.put(.repair(records)) }
 
-    /// Records the result of asking peers for a damaged range, and writes back the records that have arrived.
+    /// Tells the log whether the peers could supply the records of a damaged range. The log then writes the recovered
+    /// records back to disk.
     package func resolve(_ run: AbsentRange, _ outcome: RepairOutcome) { mailbox.put(.resolve(run, outcome)) }
 
     /// Writes and syncs the queued records, closes the log and joins the threads. Pending reads fail.

@@ -23,28 +23,29 @@ struct ReadQueue {
 
     /// What a read waits for if it cannot be answered yet.
     enum Wait {
-        /// Records that are sequenced but not written yet.
+        /// The read waits for records that are queued but not yet written to the log.
         case appended
-        /// A damaged range that peers may restore.
+        /// The read waits for peers to restore a damaged range.
         case repaired
     }
 
     private var ready = Deque<Read>()
     private var untilAppended: [Read] = []
     private var untilRepaired: [Read] = []
-    /// The state of the log when the waiting reads were last tried.
+    /// The state of the log at the last attempt to answer the waiting reads. They are retried only after this state has
+    /// changed.
     private var triedState: (appended: UInt64, repaired: UInt64, isStalled: Bool) = (0, 0, false)
 
     /// The queue of the thread that reads segments.
     private let disk: DiskMailbox<DiskRead?>
-    /// The number of unfinished reads on the thread that reads segments.
+    /// The number of reads that the disk reader thread has not finished yet.
     private(set) var inFlight = 0
     /// The maximum number of reads in flight. Further reads wait, which bounds the memory that reads use.
     private static let inFlightLimit = 16
 
     init(disk: DiskMailbox<DiskRead?>) { self.disk = disk }
 
-    /// Passes a read to the thread that reads segments. Call ``diskReadEnded()`` when its outcome arrives.
+    /// Passes a read to the disk reader thread. Call ``diskReadEnded()`` when the result arrives.
     mutating func start(_ read: DiskRead) {
         inFlight += 1
         disk.put(read)
@@ -57,7 +58,7 @@ struct ReadQueue {
 
     mutating func add(_ read: Read) { ready.append(read) }
 
-    /// Queues a read that has already waited for the disk, ahead of all others.
+    /// Puts a read at the front of the queue, because it has already waited once, for the disk.
     mutating func resume(_ read: Read) { ready.prepend(read) }
 
     mutating func next() -> Read? { hasReady ? ready.popFirst() : nil }
@@ -69,7 +70,7 @@ struct ReadQueue {
         }
     }
 
-    /// Queues the waiting reads again if the log has changed since they were tried.
+    /// If the log has changed, moves the reads that were waiting for that change back into the queue.
     mutating func retry(appended: UInt64, repaired: UInt64, isStalled: Bool) {
         if appended != triedState.appended || isStalled != triedState.isStalled {
             ready += untilAppended

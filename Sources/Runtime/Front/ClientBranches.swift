@@ -6,10 +6,10 @@ import Dialects
 struct ClientBranches {
     private var entries: [(branch: BranchID, connection: ConnectionID, form: BranchForm)] = []
 
-    /// The sessions of all branches.
+    /// The ids of the connection's additional sessions (branches).
     var connections: [ConnectionID] { entries.map(\.connection) }
 
-    /// Adds a branch.
+    /// Registers an additional session (a branch) of the connection.
     mutating func insert(_ branch: BranchID, _ form: BranchForm, as connection: ConnectionID) {
         precondition(entries.count < BranchID.limit, "too many branches")
         let branchIndex = position(of: branch)

@@ -35,7 +35,7 @@ class ClientConnection: ChannelInboundHandler {
     private(set) var isMoving = false
     /// Whether the client is the admin console. Consoles stay connected when an operator drains the node.
     var isConsole = false
-    /// The state that is needed to open the session; nil afterwards.
+    /// The data that is needed to open the session; nil once the session is open.
     private var opening: ClientOpening?
     private var permit: ConnectionPermit?
     /// Why the connection ended, as text for operators. The first recorded reason is kept.
@@ -68,8 +68,8 @@ class ClientConnection: ChannelInboundHandler {
         self.opening = nil
         permit = loop.removePermit(of: context.channel)
         if !opening.isSecure { outbound = Outbound(descriptor: descriptor(of: context)) }
-        // Opening the session sends a first notice to the client. The closure runs earlier, so it queues the upgrade
-        // response (`greeting`), which must come before that notice.
+        // Opening the session sends a first notice to the client. The upgrade response (`greeting`) must come before
+        // that notice. The closure runs before the notice is sent, so queue the response there.
         let connection = loop.open(
             { connection in
                 self.connection = connection
@@ -86,7 +86,8 @@ class ClientConnection: ChannelInboundHandler {
         submitDialectRequests(requests.map { (connection, $0) })
     }
 
-    /// Sends the output that was held back. Call it when the first reply has arrived or the connection ends.
+    /// Sends the output that was held back while the connection opened. Call it when the first reply has arrived or the
+    /// connection ends.
     func releaseOutput() {
         guard isOutputHeld else { return }
         isOutputHeld = false

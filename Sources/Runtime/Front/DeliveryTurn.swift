@@ -9,7 +9,7 @@ struct DeliveryTurn {
     static let slice = 512
     /// How long a loop may deliver messages without checking its sockets: 5 ms. This period is called a turn.
     static let length: Duration = .milliseconds(5)
-    /// How long the loop waits for socket events after a turn, if no socket is ready: 50 µs.
+    /// How long the loop waits for socket events when it interrupts delivery and no socket is ready: 50 µs.
     static let pause: Duration = .microseconds(50)
 
     private var began = MonotonicTime.zero

@@ -10,8 +10,8 @@ import WebSocket
 /// If a client keeps sending requests without reading the replies, the node stops reading from it once the unread
 /// replies exceed a limit.
 class DuplexConnection: ClientConnection {
-    /// The protocol adapter, if it conforms to ``TranslatingDialect``; otherwise nil. This is a fast path: the adapter
-    /// returns requests and text directly, without wrapping them in ``DialectStep`` values.
+    /// The protocol adapter as a ``TranslatingDialect``; nil if it does not conform. Such adapters are faster, because
+    /// they return requests and text without wrapping them in ``DialectStep`` values.
     let translator: (any TranslatingDialect)?
     /// The negotiated compression window; nil for no compression.
     let window: DeflateWindow?
@@ -24,8 +24,8 @@ class DuplexConnection: ClientConnection {
     /// Timer for steps that the protocol adapter has scheduled.
     private var dueTimer: DueTimer?
     private var isPausedByDialect = false
-    /// Whether reading is paused because clients on this loop answer requests faster than the node can forward their
-    /// replies. See ``QueuedReplies``.
+    /// Whether reading from this client is paused because too many replies to other clients are waiting to be
+    /// forwarded. See ``QueuedReplies``.
     private(set) var awaitsControlPlane = false
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
@@ -82,8 +82,8 @@ class DuplexConnection: ClientConnection {
             let session = loop.open(branch, of: self, connection)
             open.insert(branch, form, as: session)
             branches = open
-            // The new session (a branch) shares the connection, so it starts as congested if the connection is
-            // congested. Its events are then read from the log instead of being delivered live.
+            // The new session shares the client's socket. If the socket is congested, mark the session as congested
+            // too. Its events are then read from the log instead of being delivered live.
             if isCongested { loop.congested(session) }
         case .requestOn(let branch, let request):
             guard let session = branches?.connection(of: branch) else { return }
@@ -113,8 +113,9 @@ class DuplexConnection: ClientConnection {
         }
     }
 
-    /// A request that does nothing except count towards the connection's rate limit. The main session submits it
-    /// whenever one of the connection's additional sessions (``BranchID``) submits a request.
+    /// A request that does nothing but use up one unit of the connection's rate limit. A connection can have additional
+    /// sessions (``BranchID``). For each of their requests, this request is submitted on the main session, so that one
+    /// limit covers the whole connection.
     private static let rateLimitCharge = Request(
         reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
 
@@ -125,7 +126,7 @@ class DuplexConnection: ClientConnection {
 
     override var branchConnections: [ConnectionID] { branches?.connections ?? [] }
 
-    /// How events for a branch are written; nil if the branch has ended.
+    /// How to encode the events of an additional session (``BranchID``); nil if that session has ended.
     func form(of branch: BranchID) -> BranchForm? { branches?.form(of: branch) }
 
     // MARK: To the client
@@ -136,7 +137,7 @@ class DuplexConnection: ClientConnection {
         if let text = translator.encode(notice) { write(frame(.text, text)) }
     }
 
-    /// Sends a notice for a branch, unless the branch has ended.
+    /// Sends a notice of an additional session (``BranchID``) to the client, unless that session has ended.
     func notify(_ notice: Notice, on branch: BranchID) {
         guard let form = form(of: branch) else { return }
         if case .event(let item) = notice { return write(frame(form.body.opcode, form.text(of: item))) }

@@ -19,13 +19,13 @@ package final class DurabilityGauge: Sendable {
         return awaited.exchange(false, ordering: .sequentiallyConsistent)
     }
 
-    /// Returns the local sequence number of the last durable record, and asks to wake the loop when that number
-    /// increases.
+    /// Returns the local sequence number of the last durable record. Also requests a wakeup of the loop when this
+    /// number increases.
     ///
     /// A concurrent update is never missed: either this method returns the new number, or ``advance(to:)`` sees the
     /// wakeup request.
     ///
-    /// - Parameter begun: called if the loop was not waiting before.
+    /// - Parameter begun: called if the loop was not already waiting.
     package func awaitMore(begun: () -> Void = {}) -> UInt64 {
         if !awaited.exchange(true, ordering: .sequentiallyConsistent) { begun() }
         return reached.load(ordering: .sequentiallyConsistent)

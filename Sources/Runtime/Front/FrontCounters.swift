@@ -22,7 +22,7 @@ package struct FrontCounters: Equatable, Sendable {
         case framesSent
         /// Bytes in the frames that were sent.
         case bytesSent
-        /// How many times a message was encoded. An encoding that several receivers share counts once.
+        /// How many times a message was encoded. If several receivers share the encoded bytes, that counts as one time.
         case encodings
         /// Connections closed because the client violated the protocol.
         case violations

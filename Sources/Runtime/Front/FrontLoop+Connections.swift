@@ -53,7 +53,8 @@ package struct ConnectionSearch: Sendable {
         case queue, rate, subscriptions
     }
 
-    /// One request examines at most this many connection slots on a loop. This limits how long the loop is blocked.
+    /// One request examines at most this many entries of a loop's connection table. This limits how long the loop is
+    /// blocked.
     static let scanLimit = 10_000
 }
 
@@ -152,11 +153,11 @@ package struct MessageRate {
 
     package init(at now: MonotonicTime) { marks = (Mark(count: 0, time: now), Mark(count: 0, time: now)) }
 
-    /// Starts a new interval.
+    /// Starts a new measuring interval. The oldest interval no longer counts towards the rate.
     package mutating func mark(at now: MonotonicTime) { marks = (marks.later, Mark(count: count, time: now)) }
 
-    /// Messages per second. An interval shorter than a second counts as one second. Otherwise a client's first message
-    /// would give a rate of thousands.
+    /// The client's rate in messages per second. The count is divided by at least one second. Otherwise, the first
+    /// message of a client that has just connected could give a rate of thousands per second.
     package func perSecond(at now: MonotonicTime) -> Double {
         Double(count - marks.earlier.count) / max(1, (now - marks.earlier.time) / .seconds(1))
     }

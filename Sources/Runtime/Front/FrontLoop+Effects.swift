@@ -116,8 +116,8 @@ extension FrontLoop {
         }
     }
 
-    /// Ends the session of an HTTP call. Deferred, because the shard's remaining effects may still refer to the
-    /// connection.
+    /// Ends the session of an HTTP call, but not immediately: actions that the broker has already queued may still
+    /// refer to the session.
     private func closeLater(_ connection: ConnectionID) {
         port.run { $0.closed(connection) }
     }

@@ -79,7 +79,7 @@ package final class FrontLoop {
     /// Whether the loop is closing all connections. New ones are closed at once.
     private(set) var isStopping = false
 
-    /// The owner of a session in the shard.
+    /// Who uses a broker session: a client's connection, an additional session on that connection, or an HTTP call.
     enum SessionOwner {
         case client(ClientConnection)
         /// An additional session on a client's connection. See ``BranchID``.
@@ -168,7 +168,8 @@ package final class FrontLoop {
         return connection
     }
 
-    /// Opens the session of a branch (see ``BranchID``). It has the same principal as the client's main session.
+    /// Opens an additional session (``BranchID``) on a client's connection. The session has the same user and roles as
+    /// the client's main session.
     func open(_ branch: BranchID, of client: DuplexConnection, _ connection: ConnectionID) -> ConnectionID {
         let session = number { _ in .branch(client, branch) }
         shard.open(session, branching: connection)
@@ -319,7 +320,8 @@ package final class FrontLoop {
         for event in events {
             switch event.key.scope.kind {
             case .member, .subscribers, .typing: presenceInbox.append(.event(event))
-            // These events decide which client gets the next request or job, so they must not wait in the queue.
+            // These events decide which client gets the next request or queue group message. Apply them at once, ahead
+            // of the queued presence events.
             case .responder, .sharingConsumer, .groupMember: routing.append(event)
             }
         }
@@ -344,7 +346,7 @@ package final class FrontLoop {
         }
     }
 
-    /// Starts the shard. Call it once the loop can receive messages.
+    /// Starts this loop's part of the broker (the shard). Call it once the loop can receive messages.
     func startShard() {
         shard.startQueueGroups(at: settings.clock(), into: &effects)
         executeEffects()
@@ -379,7 +381,7 @@ package final class FrontLoop {
         executeEffects()
     }
 
-    /// Passes a connection's new principal on to its branches.
+    /// Copies a connection's new principal (user and roles) to the connection's additional sessions (``BranchID``).
     func updateBranches(of connection: ConnectionID) {
         for branch in client(connection)?.branchConnections ?? [] {
             shard.adopt(branch, from: connection, into: &effects)
@@ -389,7 +391,8 @@ package final class FrontLoop {
 
     // MARK: Output of the shard
 
-    /// Runs `body` and holds back its effects until it returns. Must not be called while an effect is being performed.
+    /// Runs `body`. The effects (I/O actions) that the broker requests meanwhile are performed only after `body`
+    /// returns. Do not call this method while an effect is being performed.
     func deferringEffects(_ body: () -> Void) {
         isExecuting = true
         body()
@@ -400,7 +403,7 @@ package final class FrontLoop {
     /// The maximum capacity that the array `effects` keeps for reuse. A larger array is released.
     private static let keptEffects = 256
 
-    /// Performs effects until there are none.
+    /// Performs the effects (I/O actions) that the broker has requested, until none are left.
     private func executeEffects() {
         guard !isExecuting else { return }
         isExecuting = true
@@ -425,8 +428,8 @@ package final class FrontLoop {
         scheduleWakeUp()
     }
 
-    /// Lets the broker run the work that it deferred until after delivery. Call it after all client output has been
-    /// written to the sockets.
+    /// Lets the broker run the work that it has postponed in favor of deliveries. Call it after all client output has
+    /// been written to the sockets.
     func endTurn() {
         ledger.endTurn()
         if shard.isMeasuring { shard.sent(at: settings.clock()) }
@@ -455,8 +458,8 @@ package final class FrontLoop {
         shard.advance(to: settings.clock(), into: &effects)
         executeEffects()
         guard shard.nextDeadline <= settings.clock().monotonic + DeliveryTurn.pause else { return }
-        // More work is already due. A timer would fire before the loop polls its sockets, so run the work after a pause
-        // instead. The wakeup time of zero keeps other code from starting a timer during the pause.
+        // More work is already due. Run it after a pause, so that the loop polls its sockets first; a timer would fire
+        // before that poll. Setting the wakeup time to zero prevents other code from starting a timer during the pause.
         wakeUp?.timer.cancel()
         wakeUp?.at = .zero
         pause.then { if !self.isStopping { self.advance() } }
@@ -491,7 +494,8 @@ package final class FrontLoop {
         _ = scheduleMoves(within: window, nodes: nodes) { _ in true }
     }
 
-    /// Undoes ``drain(within:nodes:)``. It does not undo ``startOperatorDrain(within:nodes:)``.
+    /// Accepts clients again after ``drain(within:nodes:)``. A drain that was started with
+    /// ``startOperatorDrain(within:nodes:)`` stays in effect.
     func reopen() {
         isDraining = false
         shard.resumeGroups(at: settings.clock(), into: &effects)

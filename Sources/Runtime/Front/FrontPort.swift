@@ -55,8 +55,8 @@ package struct FrontPort: Sendable {
         if storage.advance(to: sequence) { run { $0.durabilityHasAdvanced() } }
     }
 
-    /// Reports that this node's own records up to this local sequence number are on the disks of a majority of the
-    /// replicas.
+    /// Tells the loop that a majority of the replicas have synced the records published on this node, up to this local
+    /// sequence number.
     package func replicated(through sequence: UInt64) {
         if replicas.advance(to: sequence) { run { $0.durabilityHasAdvanced() } }
     }
@@ -64,7 +64,7 @@ package struct FrontPort: Sendable {
     /// Reports who joined, left, changed their state, or started or stopped typing, on any node.
     package func presenceChanged(_ events: [PresenceEvent]) { run { $0.presenceChanged(events) } }
 
-    /// Delivers a message from another event loop. That loop may be on this node or on a peer.
+    /// Passes this loop a message that another event loop has sent, on this node or on a peer.
     package func deliver(_ peerMessage: PeerMessage) { run { $0.deliver(peerMessage) } }
 
     /// Gives an undeliverable message back to the loop that sent it.

@@ -7,15 +7,15 @@ import WebSocket
 package struct FrontSettings: Sendable {
     /// Maximum size of a client's message in bytes. Larger ones close the connection with 1009. Default 1 MiB.
     package var messageLimit = 1 << 20
-    /// How many bytes a request or an HTTP body may have in addition to its message.
+    /// How many bytes a request or an HTTP body may need for fields other than the message itself.
     package static let envelopeLimit = 65_536
     /// Whether to accept permessage-deflate if a client offers it. Default true.
     package var compresses = true
     /// The minimum size in bytes at which messages to clients are compressed. Compressing smaller messages saves little
     /// and costs the receivers time. Default 256.
     package var compressionThreshold = 256
-    /// Whether to send a message to many sockets with one system call (io_uring). By default, the node does so only if
-    /// it is faster.
+    /// Whether to send a message to many sockets with one system call (io_uring). By default, the node uses io_uring
+    /// only if it is faster than one call per socket.
     package var sendBatching = SendBatching.automatic
     /// Maximum number of connections. Further upgrades are refused with 503. Default 100,000.
     package var connectionLimit = 100_000

@@ -100,7 +100,7 @@ extension FrontLoop {
     ) -> ConnectionID {
         let call = HTTPCall([command], as: principal, from: address, each: each) { _ in ended() }
         let connection = open({ _ in .httpCall(call) }, principal: principal, speaking: SessionSummary.requestDialect)
-        // Mark the session as congested, so that the shard holds back further replies until the caller requests them.
+        // Mark the session as congested. The broker then sends each further reply only when the caller asks for it.
         congested(connection)
         submit(call.requests.map { (connection, $0) })
         return connection

@@ -5,12 +5,12 @@ import WebSocket
 /// request for a WebSocket or an event stream.
 ///
 /// Proxies reuse connections, so an upgrade may arrive while earlier requests are still unanswered. The relay holds
-/// back the upgrade, and everything after it, until the earlier responses are written. Then it accepts or refuses the
-/// upgrade by the same rules as the ``Sniffer``. If the upgrade is accepted, a ``ClientConnection`` replaces the relay.
-/// If it is refused, HTTP continues unless the refusal closes the connection.
+/// back the upgrade, and everything after it, until the earlier responses are written. Then the relay accepts or
+/// refuses the upgrade by the same rules as the ``Sniffer``. If the upgrade is accepted, a ``ClientConnection``
+/// replaces the relay. If it is refused, HTTP continues unless the refusal closes the connection.
 ///
 /// The relay reads from the socket only when the HTTP side asks for more data. It therefore buffers at most one request
-/// head plus the bytes of one socket read. Confined to its loop.
+/// head plus the bytes of one socket read. Use it only on its event loop.
 final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer

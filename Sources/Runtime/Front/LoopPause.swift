@@ -7,7 +7,8 @@ import NIOCore
 /// timer, one job would run while another paused, and the sockets would not be polled.
 final class LoopPause {
     private let eventLoop: any EventLoop
-    /// The paused jobs: at most one per kind of work, and one per connection.
+    /// The jobs that continue after the pause. The list is bounded: each connection, and each kind of the loop's own
+    /// work, adds at most one job.
     private var waiting: [() -> Void] = []
 
     init(on eventLoop: any EventLoop) {

@@ -10,7 +10,8 @@ package final class OperatorDrain: Sendable {
     package static let reason = "this node is drained"
 
     private let ports: [FrontPort]
-    /// Loops are notified under this lock, so they all see concurrent calls in the same order.
+    /// Whether the node is drained. The event loops are notified while this lock is held. If two threads start and
+    /// cancel a drain at the same time, all loops therefore see the two calls in the same order.
     private let state = Mutex(false)
 
     init(ports: [FrontPort]) { self.ports = ports }
@@ -18,8 +19,8 @@ package final class OperatorDrain: Sendable {
     /// Whether the node is drained, or is still moving its clients.
     var isActive: Bool { state.withLock { $0 } }
 
-    /// Moves the clients to `nodes` within `window`. If it is called again, the clients that are still connected are
-    /// moved within the new `window`.
+    /// Moves the clients to `nodes` within `window`. A second call reschedules the clients that are still connected,
+    /// using the new `window`.
     func start(within window: Duration, nodes: [String]) {
         state.withLock { isActive in
             isActive = true

@@ -9,15 +9,15 @@ import Model
 struct PresenceInbox {
     enum Item {
         case event(PresenceEvent)
-        /// The list of a topic's members. It waits in the same queue as the presence events, so that a client never
-        /// gets an older event after the list.
+        /// The list of clients that are present in a topic. The list is queued together with the presence events, so
+        /// that a client never gets the list first and an older event afterwards.
         case list(ReadID, Result<PresenceList, Refusal>)
     }
 
     /// How many notices the loop sends between two pauses.
     private static let portion = 4_096
-    /// If this many items are waiting, the loop processes them without pausing. It then does not read its sockets, so
-    /// no new requests can add more items.
+    /// If this many items are waiting, the loop stops pausing between them. Without pauses the loop does not read its
+    /// sockets, so its clients cannot add more items.
     private static let limit = 100_000
 
     private var items = Deque<Item>()
@@ -25,12 +25,14 @@ struct PresenceInbox {
 
     mutating func append(_ item: Item) { items.append(item) }
 
-    /// Removes the oldest item. Returns nil if there is none, or during a pause.
+    /// Removes and returns the oldest item. Returns nil if there is none, or if the loop must first pause to check its
+    /// sockets.
     mutating func next() -> Item? {
         sentNotices < Self.portion || items.count >= Self.limit ? items.popFirst() : nil
     }
 
-    /// Counts the notices that were sent for an item. Returns true if the loop must now pause.
+    /// Records how many notices were sent to clients for an item. Returns true if the loop must now pause to check its
+    /// sockets.
     mutating func count(notices: Int) -> Bool {
         guard sentNotices < Self.portion else { return false }
         sentNotices += notices

@@ -19,7 +19,7 @@ final class StreamConnection: ClientConnection {
     /// Output that waits until the head is written.
     private var held: [[UInt8]] = []
     private let refusalFields: [String]
-    /// Number of heartbeats since the congested client last read something.
+    /// How many heartbeats in a row were skipped because the connection was congested.
     private var stalledHeartbeats = 0
     /// Timer for steps that the protocol adapter has scheduled.
     private var dueTimer: DueTimer?

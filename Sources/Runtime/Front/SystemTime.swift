@@ -29,7 +29,8 @@ func nanoseconds(of clock: SystemTime) -> Int64 {
 final class SystemCalendar: Sendable {
     static let shared = SystemCalendar()
 
-    /// The calendar's offset from the monotonic clock in milliseconds, as last updated under the lock.
+    /// The wall time minus the monotonic time, in milliseconds. It is written under the lock, and can be read without
+    /// it.
     private let offset: Atomic<Int64>
     private let deviationInMilliseconds = Atomic<Int64>(0)
     private let calendar: Mutex<Calendar>

@@ -68,7 +68,8 @@ package enum UpgradeRefusalReason: String, CaseIterable, Sendable {
     /// it.
     case request
 
-    /// The refusal for the client; nil if the caller has a more specific one.
+    /// The error to send to the client. Nil if this reason covers several errors, in which case the caller supplies the
+    /// error.
     var refusal: Refusal? {
         switch self {
         case .connections: .connectionLimit

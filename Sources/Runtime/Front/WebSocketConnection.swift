@@ -272,7 +272,8 @@ final class WebSocketConnection: DuplexConnection {
         closeLater()
     }
 
-    /// Handles the peer's close frame, which may answer ours (RFC 6455 §5.5.1), and ends the connection.
+    /// Handles the client's close frame and ends the connection. The frame may be the answer to the node's own close
+    /// frame (RFC 6455 §5.5.1).
     private func peerClosed(_ code: CloseCode?) {
         guard context != nil else { return }
         recordEnd(because: "the client closed it\(code.map { " with \($0.rawValue)" } ?? "")")

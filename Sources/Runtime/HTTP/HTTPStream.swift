@@ -103,8 +103,9 @@ final class HTTPStream: Channel, ChannelCore {
 
     /// Signals that the client has closed its sending side. Responses can still be written.
     ///
-    /// Usually the client has in fact closed the whole connection, but the node notices that only when it writes. A
-    /// query may run for a long time without writing anything. So a streamed call is cancelled after `halfClosedLimit`.
+    /// Usually the client has in fact closed the whole connection. The node would notice that only at its next write,
+    /// and a query may run for a long time without writing. To avoid useless work, a streamed response is cancelled
+    /// after `halfClosedLimit`.
     func endInput() {
         guard isActive else { return }
         pipeline.fireUserInboundEventTriggered(ChannelEvent.inputClosed)

@@ -66,7 +66,8 @@ extension JSONWriter {
         endObject()
     }
 
-    /// Writes a version vector as `{"node/epoch": {"slot": position}}`.
+    /// Writes which records a node holds, as `{"node/epoch": {"slot": position}}`. `node/epoch` is the process that
+    /// wrote the records, `slot` is a hash bucket of topics, and `position` is the number of the last record.
     private mutating func vector(_ vector: VersionVector) {
         beginObject()
         for origin in vector.origins {

@@ -65,8 +65,8 @@ final class LoginService: Sendable {
         }
     }
 
-    /// Logs in as ``token(name:password:from:)`` does, but reports throttling as a refusal without a retry delay. Some
-    /// protocols cannot tell a client when to retry.
+    /// Checks a password and returns a token, like ``token(name:password:from:)``. If the login is throttled, the
+    /// result is a plain refusal without a retry delay. This is for protocols that cannot tell a client when to retry.
     func result(name: String, password: String, from address: NetworkAddress?) async -> Result<String, Refusal> {
         do throws(Failure) {
             return .success(try await token(name: name, password: password, from: address).token)

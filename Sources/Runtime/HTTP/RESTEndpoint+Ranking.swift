@@ -62,7 +62,8 @@ extension RESTEndpoint {
     }
 }
 
-/// Limits how many requests for `top-topics` run at once, because sorting by rate needs memory for every topic.
+/// Limits how many requests for `top-topics` run at once. A request that sorts by message rate keeps data about every
+/// topic in memory.
 final class RankingSlots: Sendable {
     private static let limit = 8
     private let used = Atomic(0)

@@ -7,7 +7,7 @@ import JSON
 import Model
 import NIOCore
 
-/// `GET /api/v1/trace`: traces what happens to messages for each subscriber, on all nodes. Requires the right to
+/// `GET /api/v1/trace`: reports, for each subscriber on any node, what happens to its messages. Requires the right to
 /// monitor.
 ///
 /// Streams one JSON object per line. Empty lines serve as keep-alives.

@@ -32,7 +32,7 @@ extension RESTEndpoint {
     func listRoles(_ request: Request, _ context: RoostContext) async throws -> Response {
         try await requireMonitoring(request, context)
         var roles = await front(of: context).roles()
-        // `admin` passes every check, whatever the configuration says about it.
+        // The role `admin` may do everything, so any grants that are configured for it are meaningless.
         roles[AccessPolicy.admin] = []
         let authentication = authentication.value
         return .success { writer in

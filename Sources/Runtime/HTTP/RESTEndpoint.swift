@@ -167,8 +167,8 @@ struct RESTEndpoint: Sendable {
         return success(newer, until: expiry)
     }
 
-    /// Publishes a message for clients of Daptin, another server with the same call. The body is `{"attributes":
-    /// {"topicName", "message"}}`. The response is a notification that Daptin's pages display.
+    /// Publishes a message through an endpoint that is compatible with the Daptin server. The body is `{"attributes":
+    /// {"topicName", "message"}}`. The response is a notification that Daptin's web pages display.
     private func publishAction(_ request: Request, _ context: RoostContext) async throws -> Response {
         let principal = try principal(request).get()
         let body = try RequestReading.object(try await read(request, of: principal))

@@ -31,8 +31,8 @@ final class ClientLoops: Sendable {
         return all.contains(where: \.replicas.isAwaited)
     }
 
-    /// Tells all loops that enough nodes have the records up to this local sequence number. The loops then answer the
-    /// publishers waiting for `replicated`.
+    /// Tells all event loops that the records up to this local sequence number are replicated. The loops then answer
+    /// the publishers that wait for a `replicated` ack.
     func reportReplicated(through sequence: UInt64) {
         for port in all { port.replicated(through: sequence) }
     }

@@ -6,7 +6,8 @@ package struct ClusterStatus: Sendable, Equatable {
     package let identity: NodeIdentity
     /// All known members including this node, sorted by name.
     package let members: [Member]
-    /// Which records this node holds. For each journal (sequence of records), it gives the position of the last one.
+    /// A summary of the records that this node holds. Records are stored in numbered sequences (journals), and the
+    /// vector has the position of the last record in each journal.
     package let vector: VersionVector
     /// A hash of `vector`. Nodes that hold the same records have the same digest.
     package let digest: UInt64
@@ -63,7 +64,7 @@ package struct ClusterStatus: Sendable, Equatable {
 }
 
 extension ClusterSummary {
-    /// The part of the status that clients can see.
+    /// Extracts the part of the cluster's status that clients may see.
     init(_ status: ClusterStatus) {
         self.init(
             node: status.identity.name, cluster: status.identity.cluster,

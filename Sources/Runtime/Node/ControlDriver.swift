@@ -14,7 +14,7 @@ package protocol ControlPlaneHost: AnyObject, Sendable {
     func readRing(_ read: RingRead, reply: @escaping @Sendable (RingChunk) -> Void)
     /// Passes records recovered from peers to the log.
     func restore(_ records: [Record])
-    /// Reports to the log the result of asking peers for a damaged range.
+    /// Tells the log whether the peers could supply the records of a damaged range.
     func resolve(_ run: AbsentRange, _ outcome: RepairOutcome)
     /// Answers the publishers waiting for `replicated`, up to this local sequence number.
     func reportReplicated(through sequence: UInt64)
@@ -48,8 +48,8 @@ package final class ControlDriver: Sendable {
 
     private struct Inbox {
         private var inputs: [ControlPlane.Input] = []
-        /// The records that were queued after `inputs`. They are combined into one input, so that peers get them in one
-        /// frame.
+        /// Records that were queued after the last element of `inputs`. They are later combined into one input, so that
+        /// peers get them in one frame.
         private var records: [Sequenced] = []
         /// Whether the loop is processing the inbox or is about to.
         var isWakeRequested = false
@@ -57,10 +57,10 @@ package final class ControlDriver: Sendable {
         var hasLanes = false
         /// Whether a sync notification was queued without waking the loop.
         var hasQuietSync = false
-        /// The approximate size of the records that were queued without waking the loop.
+        /// The approximate size, in bytes, of the records that were queued without waking the control loop.
         var quietBytes = 0
 
-        /// The loop is woken once `quietBytes` exceeds this: 1 MiB.
+        /// Records can be queued without waking the control loop, but only up to this many bytes: 1 MiB.
         static let quietByteLimit = 1 << 20
 
         var isEmpty: Bool { inputs.isEmpty && records.isEmpty }
@@ -81,8 +81,8 @@ package final class ControlDriver: Sendable {
             return exchange(&inputs, with: [])
         }
 
-        /// Requests a wakeup if `isUrgent` is true and no wakeup is pending. Returns whether the caller must wake the
-        /// loop.
+        /// Notes that the loop needs a wakeup, if `isUrgent` is true. Returns true if the caller must wake the loop,
+        /// and false if no wakeup is needed or one is already pending.
         mutating func requestWake(if isUrgent: Bool = true) -> Bool {
             guard isUrgent, !isWakeRequested else { return false }
             isWakeRequested = true
@@ -189,7 +189,7 @@ package final class ControlDriver: Sendable {
 
     package func wake() { loop.execute { self.drain() } }
 
-    /// Tells the other nodes that a loop's subscribers now need a different set of topics. Calls `confirmed` when every
+    /// Tells the other nodes which topics an event loop starts or stops subscribing to. Calls `confirmed` when every
     /// reachable member has acknowledged the change.
     package func interested(
         loop: Int, id: UInt64, added: [TopicFilter], removed: [TopicFilter], confirmed: @escaping @Sendable () -> Void
@@ -198,7 +198,8 @@ package final class ControlDriver: Sendable {
         post(.interested([InterestChange(loop: loop, id: id, added: added, removed: removed)]))
     }
 
-    /// Calls `confirmed` when every reachable member has acknowledged all earlier announcements.
+    /// Calls `confirmed` when every reachable member has acknowledged the subscription and presence changes that were
+    /// announced so far.
     package func confirmAnnouncements(loop: Int, id: UInt64, confirmed: @escaping @Sendable () -> Void) {
         confirmations.withLock { $0[id] = confirmed }
         post(.confirmAnnouncements(loop: loop, id: id))
@@ -252,8 +253,8 @@ package final class ControlDriver: Sendable {
         let core = core.value
         guard core.host != nil else { return }
         let now = core.clock().monotonic
-        // The first pass sequences the records in a peer's frame, which adds them to the inbox. The second pass handles
-        // these records at once, so the loop does not have to be woken again.
+        // Process the inbox twice. Handling a peer's frame in the first pass can add the frame's records to the inbox.
+        // The second pass handles those records at once, which saves another wakeup.
         for isFirstPass in [true, false] {
             let inputs = inbox.withLock { inbox in
                 inbox.isWakeRequested = isFirstPass

@@ -42,8 +42,8 @@ extension Engine: ControlPlaneHost {
     }
 
     package func reportRemoval() {
-        // Write the removal to this node's own log. At the next start, the node finds it there and moves its old data
-        // into a subfolder.
+        // Write the removal to this node's own log. At the next start, the node finds this record, and moves its old
+        // data into a subfolder.
         if ledger.read({ $0.registry.departed[identity.id] }) == nil {
             _ = record(DepartureRecord(node: identity.id, name: settings.name, user: ""))
         }

@@ -241,7 +241,7 @@ extension ClusterStatus.Member {
             isConnected: member.id == own || lane?.isConnected ?? false, wireVersion: lane?.version)
     }
 
-    /// A member that the registry lists, but that the membership protocol does not know.
+    /// Describes a member that is recorded as part of the cluster, but that gossip knows nothing about.
     init(absent id: NodeID, name: String) {
         self.init(
             id: id, name: name, state: "absent", incarnation: 0, boot: nil, gossip: nil, bus: nil, listen: nil,

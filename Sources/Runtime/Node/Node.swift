@@ -246,7 +246,7 @@ package enum Node {
             explained(error, configuration), isConfiguration: error is AccessFileError || error is SecurityFailure)
     }
 
-    /// An error at startup, with advice for the operator where possible.
+    /// Describes an error at startup, with advice for the operator where possible.
     private static func explained(_ error: any Error, _ configuration: NodeConfiguration) -> String {
         if let error = error as? IOError, error.errnoCode == EADDRINUSE {
             let listenAddress =

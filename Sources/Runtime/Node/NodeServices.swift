@@ -9,8 +9,8 @@ package protocol NodeServices: Sendable {
     /// Registers a client event loop. Called once per loop, on that loop, before it accepts connections.
     func register(_ port: FrontPort, loop: Int) -> LoopStart
 
-    /// Called when a loop starts to wait for records to be replicated (``FrontPort/replicated(through:)``). The local
-    /// sync of these records may have completed before this call.
+    /// Called when an event loop starts to wait for records to be replicated (``FrontPort/replicated(through:)``). The
+    /// records may already be synced to this node's disk.
     func replicasAreAwaited()
 
     /// Reads from the log.
@@ -28,8 +28,8 @@ package protocol NodeServices: Sendable {
         _ task: QueryTask, for owner: QueryOwner, deliver: @escaping @Sendable (Result<QueryChunk, Refusal>) -> Void
     ) -> any QueryHandle
 
-    /// Tells the other nodes that a loop's subscribers now need a different set of memory topics. `confirmed` is called
-    /// when every reachable member has acknowledged the change.
+    /// Tells the other nodes which memory topics (topics that are not stored on disk) an event loop starts or stops
+    /// subscribing to. `confirmed` is called when every reachable member has acknowledged the change.
     func announceInterest(
         loop: Int, added: [TopicFilter], removed: [TopicFilter], confirmed: @escaping @Sendable () -> Void)
 
@@ -37,7 +37,8 @@ package protocol NodeServices: Sendable {
     /// receives the changes in the same order, through ``FrontPort/presenceChanged(_:)``.
     func announce(_ changes: [PresenceChange])
 
-    /// Calls `confirmed` when every reachable member has acknowledged all earlier announcements.
+    /// Calls `confirmed` when every reachable member has acknowledged the subscription and presence changes that were
+    /// announced so far.
     func confirmAnnouncements(loop: Int, confirmed: @escaping @Sendable () -> Void)
 
     /// Sends a message to an event loop of this node or a peer. It arrives at ``FrontPort/deliver(_:)``. If it cannot
@@ -47,8 +48,8 @@ package protocol NodeServices: Sendable {
     /// Calls `done` when the control plane has processed all messages sent so far. It does not wait for peers.
     func afterSending(_ done: @escaping @Sendable () -> Void)
 
-    /// Lists who is present in a topic on all nodes. Returns only the count if there are more than `limit`. Includes
-    /// everything announced before this call.
+    /// Lists the clients that are present in a topic, across all nodes. If there are more than `limit`, returns only
+    /// their number. The result reflects all presence changes that were announced before this call.
     func presence(
         of topic: TopicName, limit: Int, reply: @escaping @Sendable (Result<PresenceList, Refusal>) -> Void)
 
@@ -67,8 +68,8 @@ package protocol NodeServices: Sendable {
     ///   risky, because this node may be on the smaller side of a network partition.
     func forget(_ member: String, isForced: Bool, user: String) async -> Result<RemovedMember, Refusal>
 
-    /// Makes every node replace the names of deleted topics with short hashes (fingerprints). From then on, the nodes
-    /// do the same whenever a topic is deleted. Returns how many names have been replaced.
+    /// Makes every node keep only a short hash of each deleted topic's name, to save memory. This also applies to
+    /// topics that are deleted later. Returns how many names have been replaced by hashes.
     func forgetDeletedNames(user: String) async -> Result<Int, Refusal>
 
     /// Publishes an action of a user to `$audit`. Failures are logged.
@@ -139,8 +140,8 @@ package struct NodeIdentity: Sendable, Equatable {
     }
 }
 
-/// A consistent snapshot from which a client event loop starts. The loop's mailbox then receives all records after
-/// `deliveredThrough`.
+/// The state with which a client event loop starts. It is a consistent snapshot up to the record `deliveredThrough`.
+/// All later records arrive in the loop's mailbox.
 package struct LoopStart {
     package let ledger: any Ledger
     package let location: ShardLocation

@@ -27,11 +27,11 @@ package final class SharedLedger: Sendable {
     private let clock: @Sendable () -> WallTime
     private let queues: any RecordQueues
     private let wakes: Mutex<[Int: @Sendable () -> Void]>
-    /// This node's current process, as the writer of records. It changes at every restart.
+    /// Identifies this process as the writer of its records. The value changes at every restart.
     let origin: Origin
     /// The last local sequence number that was assigned before this process started.
     private let restart: UInt64
-    /// The oldest version of the inter-node wire format that a living member uses.
+    /// The oldest version of the wire format between nodes that any live member still uses.
     let lowestWireVersion = Atomic(WireVersions.spoken.highest)
 
     private struct State {
@@ -73,14 +73,15 @@ package final class SharedLedger: Sendable {
         }
     }
 
-    /// Refuses new records that originate on this node, even if the disk has no problem. Pass nil to accept records
-    /// again.
+    /// Makes this node refuse its own clients' writes with this reason, for example while it leaves the cluster. Pass
+    /// nil to accept writes again.
     package func setClosed(_ reason: String?) { state.withLock { $0.closed = reason } }
 
-    /// Runs `body` with the sequencer and distributes the records that it sequences.
+    /// Runs `body` with exclusive access to the sequencer, which numbers new records. Then passes the new records to
+    /// the event loops, the log and the control plane.
     ///
     /// - Parameters:
-    ///   - loop: the caller's own loop, which is not woken.
+    ///   - loop: the caller's own event loop, which needs no wakeup.
     ///   - defersWakeup: whether the log thread stays asleep until ``wakeLog()``.
     func sequence<Result: Sendable>(
         from loop: Int?, defersWakeup: Bool = false, _ body: (inout Sequencer, inout [Sequenced]) -> sending Result
@@ -100,7 +101,7 @@ package final class SharedLedger: Sendable {
     /// Wakes the log thread if its wakeup was deferred.
     func wakeLog() { queues.wakeReaders(defersLog: false) }
 
-    /// Reads the sequencer under the lock.
+    /// Gives `body` read-only access to the sequencer, while holding the lock.
     package func read<Result: Sendable>(_ body: (borrowing Sequencer) -> sending Result) -> Result {
         state.withLock { body($0.sequencer) }
     }
@@ -121,8 +122,8 @@ package final class SharedLedger: Sendable {
         state.withLock { $0.closed == nil && $0.takesDeletions } ? nil : trouble
     }
 
-    /// Returns the initial state for an event loop's part of the broker (its shard). Empties the loop's mailbox in the
-    /// same atomic step.
+    /// Returns a snapshot of the topics, from which an event loop starts. In the same atomic step, it empties the
+    /// loop's mailbox, because the snapshot already covers those records.
     func start(_ loop: Int, of loops: Int) -> LoopStart {
         state.withLock { state in
             _ = state.mailboxes.drain(loop)
@@ -184,15 +185,15 @@ package final class LoopLedger: Ledger, Sendable {
         if let trouble = shared.trouble { return drafts.map { _ in .failure(.unavailable(trouble)) } }
         let now = shared.now
         let allowsMetadata = shared.lowestWireVersion.load(ordering: .relaxed) >= WireVersions.contentTypes
-        // If no publisher is waiting for a sync, deliver the messages before waking the log thread. If both threads
-        // share a busy core, the log thread would otherwise delay the deliveries.
+        // If no publisher is waiting for a sync, deliver the messages first and wake the log thread afterwards.
+        // Otherwise the log thread could take this event loop's CPU core and delay the deliveries.
         let isSyncDeferred = !drafts.contains { $0.isAwaited }
         if isSyncDeferred { mustWakeLog.store(true, ordering: .relaxed) }
         return shared.sequence(from: loop, defersWakeup: isSyncDeferred) { sequencer, batch in
             batch.reserveCapacity(drafts.count)
             return drafts.map { draft in
-                // Refuse a message with metadata while a living node runs a version without metadata. Replication to
-                // that node would be stuck at this message until the node is upgraded.
+                // Refuse a message with metadata while any live node runs an older version that does not support
+                // metadata. Replication to that node would be stuck at this message until the node is upgraded.
                 guard draft.metadata == nil || allowsMetadata else { return .failure(Self.upgradeNeeded) }
                 return sequencer.publish(draft, at: now, into: &batch)
                     .mapError { Refusal($0, draft.topic, key: draft.key) }
@@ -276,8 +277,7 @@ package final class PeerLedger: ReplicaLedger, Sendable {
     private let skipped: @Sendable (AbsentRange) -> Void
     package let origin: Origin
 
-    /// - Parameter skipped: called with each range of journal positions whose records no longer exist on any node, to
-    ///   inform the log.
+    /// - Parameter skipped: tells the log about each range of records that no node has any more.
     package init(shared: SharedLedger, skipped: @escaping @Sendable (AbsentRange) -> Void) {
         self.shared = shared
         self.skipped = skipped

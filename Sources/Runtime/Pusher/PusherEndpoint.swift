@@ -108,9 +108,9 @@ struct PusherEndpoint: Sendable {
     private func channels(
         of app: PusherApp, prefix: String, _ attributes: Set<PusherAttribute>, _ context: RoostContext
     ) async throws -> [PusherChannelState] {
-        // Wait until the loop has processed all earlier presence events, so that its counts include every subscription
-        // that this node has confirmed. A presence query does this, because its answer arrives after those events. The
-        // answer itself is not needed.
+        // The counts must include every subscription that this node has confirmed. So wait until the event loop has
+        // processed all earlier presence events. A dummy presence query does that, because its answer is queued behind
+        // those events.
         _ = try await presence(of: .audit, limit: 0)
         var states: [PusherChannelState] = []
         for (topic, subscriptions) in await rest.front(of: context).occupiedTopics() {

@@ -19,9 +19,9 @@ struct ColumnFinder {
     private let statement: SQLStatement
     private let query: Query
     private let mustStop: () -> Bool
-    /// For each table that the statement names, its index in `tables`; nil if it is not a topic.
+    /// For each table in the SQL statement, its index in `tables`; nil if the table is not a topic.
     private let indexes: [Int?]
-    /// The columns that the statement uses, by topic.
+    /// For each topic, the columns that the SQL statement uses.
     private var named: [[(name: String, column: TopicColumn)]]
     /// Names that do not occur in recent messages.
     private var missing: [SQLStatement.Reference] = []

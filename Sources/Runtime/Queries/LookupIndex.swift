@@ -25,7 +25,8 @@ struct LookupIndex {
             rows.append(row)
         }
         nexts = Array(repeating: -1, count: rows.count)
-        // Build the chains backwards, so that rows with the same hash keep their order.
+        // Go through the rows in reverse, because each row is inserted at the front of its hash chain. The chains then
+        // have the original order.
         for rowIndex in rows.indices.reversed() {
             guard let hash = hashes[rowIndex] else { continue }
             nexts[rowIndex] = firsts[hash] ?? -1

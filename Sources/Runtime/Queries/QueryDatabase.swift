@@ -57,8 +57,8 @@ final class QueryDatabase {
     /// sorts in blocks of 1 MiB (vdbesort.c), so a query can be stopped during a sort.
     private static let fileSystem = "memdb"
 
-    /// The authorizer. It allows a statement to read the query's topics, to read the JSON tables (`json_each`,
-    /// `json_tree`), and to call known functions.
+    /// Decides what a statement may do (SQLite's authorizer callback). A statement may read the query's topics and the
+    /// JSON tables (`json_each`, `json_tree`), and may call known functions.
     private func allows(
         _ action: CInt, _ first: UnsafePointer<CChar>?, _ second: UnsafePointer<CChar>?, _ schema: UnsafePointer<CChar>?
     ) -> Bool {

@@ -37,7 +37,7 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         var passTimer: Scheduled<Void>?
     }
 
-    // Only the time slices use the properties below.
+    // The properties below need no lock: only the thread that currently runs the query uses them.
     private var plan: QueryPlan?
     private var rows: [QueryRow] = []
     private var bytes = 0
@@ -74,11 +74,12 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         guardian.figures.sources = task.topics.map { QueryFigures.Source(topic: $0.name) }
     }
 
-    /// Returns the limits to report in the query's statistics.
+    /// Returns the limits on time and bytes to report in the query's statistics.
     ///
-    /// For time and bytes, the node's limit is used if the client has set none. If the client has set a limit, the
-    /// lower of the two is used. A live query is the exception: it keeps the client's limit even if that is higher,
-    /// because the node's limits apply separately to each execution of the statement.
+    /// - If the client has set no limit, the node's limit is reported.
+    /// - Otherwise, a normal query reports the lower of the two limits.
+    /// - A live query reports the client's limit even if it is higher. The client's limit covers the whole query, but
+    ///   the node's limit covers only one execution of the statement.
     private static func limits(of query: Query, _ settings: QuerySettings) -> QueryLimits {
         var limits = query.limits
         let (time, bytes) = (limits.time ?? settings.time, limits.bytes ?? settings.bytes)
@@ -181,7 +182,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return plan
     }
 
-    /// Only the part of a column name beyond this many bytes counts toward the estimated size of a chunk.
+    /// The estimated size of a chunk of rows includes long column names. Up to this length in bytes, a name adds
+    /// nothing to the estimate.
     private static let uncountedNameBytes = 32
 
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }
@@ -195,12 +197,13 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
             guard count > remembered.counts[row] ?? 0 else { return }
         }
         rows.append(row)
-        // Count long column names too, because some protocols repeat them in every row.
+        // Add long column names to the estimated size, because some protocols repeat the names in every row.
         bytes += plan.columns.reduce(size) { $0 + max(0, $1.name.utf8.count - Self.uncountedNameBytes) }
         guardian.figures.rows += 1
     }
 
-    /// Reserves memory for a row that a live query must remember until the next execution of its statement has ended.
+    /// Reserves memory for a result row that a live query keeps. The query compares the kept rows with its next result,
+    /// to find out which rows have changed.
     private func remember(_ row: QueryRow, _ size: Int) throws(QueryStop) {
         guard current.counts.count < Self.rememberedRows else {
             throw .refusal(
@@ -222,7 +225,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         }
     }
 
-    /// Called regularly while SQLite works. Sends rows that are due; returns true if the query must stop.
+    /// Called regularly while SQLite works. Sends the collected rows if they have waited long enough. Returns true if
+    /// the query must stop.
     private func tick() -> Bool {
         service.turns.yield(ObjectIdentifier(self), of: share)
         do throws(QueryStop) { try guardian.check() } catch {
@@ -286,7 +290,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         try checkForNewMessages(plan)
     }
 
-    /// Sends rows that are due. If there are new messages, executes the statement again.
+    /// Sends the collected rows if they have waited long enough. If the topics have new messages, executes the
+    /// statement again.
     private func checkForNewMessages(_ plan: QueryPlan) throws(QueryStop) {
         let now = LinkClock.now()
         let isPulse = task.query.pulse.map { now - lastDelivery >= $0 } ?? false

@@ -15,7 +15,7 @@ final class QueryPlan {
     private let database: QueryDatabase
     private let source: QuerySource
     private let rowBytes: Int
-    /// For each column of the result, the topic's column that it comes from; nil if it is computed.
+    /// For each result column, the table and column that it is read from; nil if the result column is computed.
     private let origins: [(table: Int, column: Int)?]
     private let asksForMessages: Bool
     private let isCompound: Bool
@@ -93,7 +93,8 @@ final class QueryPlan {
         }
     }
 
-    /// The maximum number of attempts to prepare the statement. Each attempt can add columns.
+    /// How often a statement may be prepared. If SQLite reports a missing column, the column is added and the statement
+    /// is prepared again.
     private static let attempts = 64
 
     /// Creates a database for the statement. If SQLite reports a missing column, finds it in the topics and tries
@@ -116,15 +117,16 @@ final class QueryPlan {
         preconditionFailure("the last attempt returns or throws")
     }
 
-    /// Short names for the columns: the last part of the path, or the name of the function. Duplicates are numbered.
+    /// Gives the result columns short names: the last part of a field's path, or the name of a function. If a name
+    /// occurs twice, a number is added to it.
     private static func shortened(
         _ names: [String], _ origins: [(table: Int, column: Int)?], _ tables: [TopicTable], _ statement: SQLStatement
     ) throws(QueryStop) -> [QueryColumn] {
         var columns: [QueryColumn] = []
         var taken: Set<String> = []
         var counts: [String: Int] = [:]
-        /// The top-level field names of the messages in earlier columns. Only columns that hold a whole message are
-        /// considered.
+        /// The field names that are already taken in a result row: the top-level fields of the whole messages in
+        /// earlier columns.
         var keys: Set<String> = []
         for (name, origin) in zip(names, origins) {
             let column = origin.map { tables[$0.table].columns[$0.column] }
@@ -133,7 +135,8 @@ final class QueryPlan {
                     columns.append(QueryColumn(name: name, role: .key))
                 } else {
                     columns.append(QueryColumn(name: name, role: .message, taken: keys))
-                    // Names cannot collide if the only columns are one key and one message.
+                    // Collect the message's field names, to detect collisions with the fields of later messages in the
+                    // row. With only two columns (one key and one message), there is no later message.
                     if names.count > 2 {
                         keys.formUnion(try tables[origin.table].fields(ofNewest: TopicTable.sample).messages.keys)
                     }
@@ -159,12 +162,12 @@ final class QueryPlan {
     /// A value of the result. Restores its original type if SQLite lost it while sorting.
     private func value(_ column: Int) -> QueryValue {
         let value = cursor.value(column)
-        // In a compound query such as `UNION`, an ordinary column (neither a key nor a whole message) can mix values
-        // from several topics. The original type of its values is then unknown.
+        // In a compound query such as `UNION`, one result column can mix values from several topics, so their original
+        // types are unknown. Types are then restored only for columns that hold a key or a whole message.
         guard let origin = origins[column], !isCompound || columns[column].role != .plain else { return value }
         let table = tables[origin.table]
         let restored = table.kinds[origin.column].restored(value)
-        // Lenses clients expect the key with its JSON type, so parse it.
+        // Clients of the Lenses SQL protocol expect the message key as a JSON value instead of text, so parse the key.
         guard asksForMessages, table.columns[origin.column].column == .key, case .text(let text) = restored,
             let key = try? JSONView(parsing: Array(text.utf8))
         else { return restored }

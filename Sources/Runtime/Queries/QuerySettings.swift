@@ -3,10 +3,11 @@ package struct QuerySettings: Sendable {
     /// The maximum duration of a query, including the time that the client takes to read the result. A live query runs
     /// again when new messages arrive, and the limit applies to each run separately. Default 60 s.
     package var time: Duration = .seconds(60)
-    /// The maximum number of rows in a result. A live query may produce this many each time it runs. Default 1,000,000.
+    /// The maximum number of rows in a result. A live query runs again when new messages arrive, and the limit applies
+    /// to each run separately. Default 1,000,000.
     package var rows = 1_000_000
-    /// The maximum total size of the messages that a query reads. A live query may read this much each time it runs.
-    /// Default 1 GiB.
+    /// The maximum total size of the messages that a query reads. A live query runs again when new messages arrive, and
+    /// the limit applies to each run separately. Default 1 GiB.
     package var bytes = 1 << 30
     /// The maximum number of active queries on the node, including those that wait for their client or for messages.
     /// Default 64.

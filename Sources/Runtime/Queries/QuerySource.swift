@@ -6,7 +6,8 @@ import Model
 package struct QuerySource: Sendable {
     let log: LogThread
     let storage: any Storage
-    /// The last local sequence number that the node has assigned.
+    /// Returns the number of the newest record on this node. The node numbers all records in the order of their
+    /// arrival.
     let sequence: @Sendable () -> UInt64
 
     /// How often a thread that waits for the log checks whether the query must stop: every 50 ms.
@@ -25,7 +26,7 @@ package struct QuerySource: Sendable {
         }
     }
 
-    /// The cursor before the newest `count` messages of a topic.
+    /// Returns the cursor from which a read yields only the newest `count` messages of a topic.
     func start(
         ofLast count: Int, _ topic: TopicName, generation: UInt32, _ guardian: QueryGuard
     ) throws(QueryStop) -> Cursor {
@@ -48,7 +49,7 @@ package struct QuerySource: Sendable {
 
 /// Passes a single result to a thread that is waiting for it.
 private final class AnswerBox<Answer: Sendable>: @unchecked Sendable {
-    // Written before the signal, read after it.
+    // `answer` needs no lock: it is written before `semaphore` is signaled, and read afterwards.
     private var answer: Answer?
     private let semaphore = DispatchSemaphore(value: 0)
 

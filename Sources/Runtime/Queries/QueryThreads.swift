@@ -57,7 +57,8 @@ final class QueryThreads: Sendable {
         }
         while isIdle, signal.wait(timeout: .now() + Self.timeout) == .timedOut {
             let isOver = state.withLock { state in
-                // If `idle` is 0, work was just assigned to this thread. Keep waiting for the signal.
+                // If `idle` is 0, new work was assigned to this thread just as the wait timed out. Wait again for the
+                // signal.
                 guard state.idle > 0 else { return false }
                 state.idle -= 1
                 state.count -= 1
@@ -65,7 +66,7 @@ final class QueryThreads: Sendable {
             }
             if isOver { return nil }
         }
-        // Another thread may have taken the work.
+        // The queue may be empty again, because another thread may have taken the work.
         return state.withLock { state -> @Sendable () -> Void in
             guard !state.work.isEmpty else { return {} }
             return state.work.removeFirst()
@@ -73,16 +74,16 @@ final class QueryThreads: Sendable {
     }
 }
 
-/// Limits how many queries run at the same time, and schedules the users' queries fairly.
+/// Limits how many queries run at the same time, and shares the time fairly between users.
 ///
 /// A query needs a *turn* (a time slice) to run. Whenever SQLite calls the progress handler, the query can hand its
-/// turn to a waiting query. If SQLite does not call the handler in time, the query loses its turn: it continues to run,
-/// but the other queries no longer wait for it.
+/// turn to a waiting query. If SQLite does not call the handler in time, the next query starts anyway, and both run at
+/// the same time.
 final class QueryTurns: Sendable {
     /// How long a query may run before it must let a waiting query run.
     private static let length: Duration = .milliseconds(20)
-    /// How long waiting queries wait for a running query that does not pause. After this time, the next query starts
-    /// anyway.
+    /// How long a running query may keep other queries waiting if it never pauses. After this time, the next query
+    /// starts anyway.
     private static let timeout: Duration = .milliseconds(100)
 
     private struct State {
@@ -166,7 +167,8 @@ package enum QueryOwner: Hashable, Sendable {
 /// The shared state of all queries of one owner.
 final class QueryShare: Sendable {
     let memory: MemoryBudget
-    /// The number of the latest time slice that any of the owner's queries got. Slices are numbered in ascending order.
+    /// When a query of this owner last got to run, as the serial number of that time slice. The owner with the lowest
+    /// number goes next.
     let lastTurn = Atomic<UInt64>(0)
     private let open = Atomic<Int>(0)
 

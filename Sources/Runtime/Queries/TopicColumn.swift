@@ -17,7 +17,8 @@ struct MessageRow {
 /// The part of a message that a column contains.
 enum TopicColumn: Equatable {
     case key, value, offset, partition, timestamp, user, event, keySize, valueSize
-    /// A field of the message: the first of these paths that exists.
+    /// A field of the message. The paths are alternative spellings of the field, and the first one that the message
+    /// contains is used.
     case field([FieldPath])
     /// A field of the key, if the key is JSON.
     case keyField([FieldPath])
@@ -29,7 +30,8 @@ enum TopicColumn: Equatable {
         ("__valuesize", .valueSize),
     ]
 
-    /// Whether the column reads the field at `path`. Alternative spellings of the path are ignored.
+    /// Whether this column holds the message field at `path`. Only the spelling that was found in the messages is
+    /// compared.
     func isField(_ path: FieldPath) -> Bool {
         if case .field(let paths) = self { paths.last == path } else { false }
     }
@@ -37,7 +39,7 @@ enum TopicColumn: Equatable {
     /// Whether every topic has a column with this name.
     static func isCommon(_ name: String) -> Bool { common.contains { $0.name.isSameSQLName(as: name) } }
 
-    /// The names that the Lenses protocol uses for some of the columns in ``common``.
+    /// Alternative names for some of the columns in ``common``. Clients of the Lenses SQL protocol use them.
     static let metadata: [(name: String, column: TopicColumn)] = [
         ("_meta.offset", .offset), ("_meta.partition", .partition), ("_meta.timestamp", .timestamp),
         ("_meta.__keysize", .keySize), ("_meta.__valuesize", .valueSize),
@@ -157,7 +159,7 @@ struct ColumnKinds: OptionSet {
     let rawValue: UInt8
 
     static let bools = ColumnKinds(rawValue: 1)
-    /// The numbers 0 and 1, which look like booleans.
+    /// The numbers 0 and 1. SQLite stores booleans as these numbers too.
     static let bits = ColumnKinds(rawValue: 2)
     static let containers = ColumnKinds(rawValue: 4)
     /// Strings that look like an object or an array.

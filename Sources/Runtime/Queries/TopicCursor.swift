@@ -22,7 +22,8 @@ final class TopicCursor {
         try advance()
     }
 
-    /// Starts to iterate over the rows whose `column` may equal `value`.
+    /// Starts to iterate over the rows in which `column` equals `value`. The result may include other rows too, so the
+    /// caller must still compare the values.
     func lookUp(_ value: ColumnValue, in column: Int) throws(QueryStop) {
         guard let index = try table.index(over: column) else { return try scan(from: nil, until: nil) }
         topicScan = nil

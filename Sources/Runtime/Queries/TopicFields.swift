@@ -8,11 +8,11 @@ struct TopicFields {
 
     /// What a name in a statement refers to.
     enum Finding {
-        /// An existing column with its name.
+        /// The name refers to an existing column.
         case column(TopicColumn, name: String)
-        /// A field that has not been seen in any message, but may exist.
+        /// The name may refer to a field, although no message examined so far has this field.
         case possible(TopicColumn, name: String)
-        /// Several fields whose names differ only in case.
+        /// The name is ambiguous: it matches several fields that differ only in case.
         case several([String])
         case nothing
     }
@@ -42,7 +42,7 @@ struct TopicFields {
         switch facet.foldedSQLName {
         case "_value": return finding(messages, path.steps.dropFirst(), prefix: "_value") { .field($0) }
         case "_key":
-            // Messages were searched and none had a key, so the key field cannot exist.
+            // None of the topic's messages has a key, so no field of `_key` can exist.
             if keys.count == 0, messages.count > 0, !isIncomplete { return .nothing }
             return finding(keys, path.steps.dropFirst(), prefix: "_key") { .keyField($0) }
         default: return finding(messages, path.steps[...], prefix: nil) { .field($0) }
@@ -75,7 +75,7 @@ struct TopicFields {
         }
     }
 
-    /// Whether a known message has the field.
+    /// Whether any of the messages examined so far has this field.
     func has(_ name: String) -> Bool {
         if case .column = find(name) { true } else { false }
     }

@@ -228,7 +228,7 @@ enum TopicModule {
 
     /// The subtype that SQLite's JSON functions use for their results.
     static let jsonSubtype: CUnsignedInt = 74
-    /// The subtype of true and false.
+    /// The SQLite subtype that marks the values 1 and 0 as true and false.
     static let boolSubtype: CUnsignedInt = 66
 
     private static func setResult(_ bytes: ArraySlice<UInt8>, to context: OpaquePointer) {

@@ -2,7 +2,8 @@ import Broker
 import Journal
 import Model
 
-/// Reads a topic's messages page by page. They are ordered by time, and then by the node process that wrote them.
+/// Reads a topic's messages page by page, ordered by time. Messages with the same time are ordered by the node process
+/// that wrote them.
 struct TopicScan {
     /// The size of the first page and the maximum size. Pages start small and grow, so a query that needs only a few
     /// rows reads little data.
@@ -58,8 +59,8 @@ struct TopicScan {
                 continue
             case .gone: break
             }
-            // The segment was deleted or compacted meanwhile. Ask the log again for the message's location; if the
-            // message is still missing, skip it.
+            // The message's segment was deleted or compacted in the meantime. Ask the log once more for the message's
+            // location. If the message is missing a second time, skip it.
             if missed == location.sequence {
                 index += 1
             } else {

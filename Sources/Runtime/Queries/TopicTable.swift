@@ -4,7 +4,7 @@ import Model
 
 /// A topic as a table of one query. Used only by the thread that runs the query.
 final class TopicTable {
-    /// The number of recent messages from which the topic's fields are collected.
+    /// How many recent messages are examined to find out which fields the topic's messages have.
     static let sample = 1_000
     /// The search for a field starts with this many recent messages, which is usually enough to find it.
     private static let smallSample = 16
@@ -23,10 +23,10 @@ final class TopicTable {
     /// The kinds of values that SQLite received for each column.
     private(set) var kinds: [ColumnKinds] = []
     private var known: [Int: TopicFields] = [:]
-    /// Whether the messages that are read count against the query's limits.
+    /// Whether reading a message currently counts towards the query's limits.
     private(set) var countsMessages = true
-    /// The query sees only the messages after the cursor `base`, up to the local sequence number `through`. Neither
-    /// value changes while the statement is being executed.
+    /// The range of messages that the query sees. It starts after the cursor `base`, and ends at the local sequence
+    /// number `through`. Neither value changes while the statement is being executed.
     var base = Cursor()
     var through: UInt64
     /// The cursor up to which a live query has read.
@@ -113,7 +113,7 @@ final class TopicTable {
         return try !survey(reached, limit: 1).locations.isEmpty
     }
 
-    /// The cursor after the last message up to the local sequence `through`.
+    /// Returns the cursor after the last message that the query may see (see `through`).
     func end() throws(QueryStop) -> Cursor {
         var cursor = reached
         while true {
@@ -125,11 +125,11 @@ final class TopicTable {
 
     // MARK: Columns
 
-    /// Defines the columns.
+    /// Defines the table's columns.
     ///
     /// - Parameters:
-    ///   - named: the columns that the statement names.
-    ///   - fields: the columns of `*`; nil if `*` means the key and the message.
+    ///   - named: the columns that the SQL statement mentions by name.
+    ///   - fields: the message fields that `SELECT *` returns; nil if it returns the key and the whole message.
     func define(named: [(name: String, column: TopicColumn)], fields: [FieldPath]?) {
         columns = []
         var taken = Set(TopicColumn.common.map { $0.name.foldedSQLName })
@@ -247,8 +247,9 @@ final class TopicTable {
 
     // MARK: Lookups
 
-    /// Returns the lookup index of a column. The first call returns nil, and the caller must scan the topic instead.
-    /// The second call builds the index.
+    /// Returns an index for finding rows by the value of a column. The first call for a column returns nil, and the
+    /// caller must scan the topic instead. The index is built at the second call, because it pays off only for repeated
+    /// lookups.
     func index(over column: Int) throws(QueryStop) -> LookupIndex? {
         if let index = indexes[column] { return index }
         lookups[column, default: 0] += 1

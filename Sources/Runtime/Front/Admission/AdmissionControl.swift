@@ -66,7 +66,8 @@ final class AdmissionControl: Sendable {
         return delay.map { (.rate, $0) }
     }
 
-    /// Counts a connection against the address that a proxy reported. Returns false if the address is at its limit.
+    /// Counts a connection towards the limit of the client address that a proxy reported. Returns false if the address
+    /// is at its limit.
     private func admit(_ address: NetworkAddress?, _ limit: Int, _ channel: any Channel) -> Bool {
         guard let address, !settings.exemptAddresses.contains(where: { $0.contains(address) }) else { return true }
         let counted = address.subscriber

@@ -34,7 +34,8 @@ final class ConnectionCounter: Sendable {
 
 /// A permit for an open connection, counted by a ``ConnectionCounter``.
 ///
-/// Connections without an address limit share one permit, which saves an allocation per connection.
+/// Connections that are exempt from the per-address limit all share one permit object. This saves an allocation per
+/// connection.
 final class ConnectionPermit: Sendable {
     private let counter: ConnectionCounter
     private let address: NetworkAddress?

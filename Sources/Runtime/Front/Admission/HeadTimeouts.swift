@@ -5,14 +5,14 @@ import NIOCore
 /// All connections have the same timeout, so they expire in the order of their arrival and can share one timer. A
 /// timer for each connection would be slow: SwiftNIO searches all timers of a loop to cancel one.
 final class HeadTimeouts {
-    /// Numbers the connections in the order of their arrival.
+    /// A connection's number. Connections are numbered in the order of their arrival.
     typealias Ticket = UInt64
 
     private let port: FrontPort
     private let timeout: TimeAmount
     /// The connections that have not sent a request head yet. Their number is bounded by the connection limit.
     private var waiting: [Ticket: (channel: any Channel, deadline: NIODeadline)] = [:]
-    /// The ticket that expires first; equal to `next` if no connection is waiting.
+    /// The number of the connection that has waited longest; equal to `next` if no connection is waiting.
     private var oldest: Ticket = 0
     private var next: Ticket = 0
     private var isTimerSet = false

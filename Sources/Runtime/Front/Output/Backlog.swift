@@ -10,7 +10,7 @@ import NIOCore
 ///
 /// The backlog holds at most that one batch, plus replies and presence events, which have their own limits.
 final class Backlog {
-    /// A backlog starts when more bytes than this are queued for a client: 2 MiB.
+    /// Once more than this many bytes are queued for a client, further messages wait unencoded in a backlog: 2 MiB.
     static let threshold = 2 << 20
     /// How many bytes of the backlog the loop writes before it serves other clients: 256 KiB. A larger message is still
     /// written whole.
@@ -40,11 +40,11 @@ final class Backlog {
         entries[entries.count - 1] = .reply(bytes, frames: frames)
     }
 
-    /// Call this before writing a reply that contains a cursor. If the backlog is discarded, that reply and all later
-    /// replies are then discarded with it.
+    /// Call this before writing a reply that contains a cursor.
     ///
-    /// Normally, replies are still sent when the waiting messages are discarded. But a cursor would then make the
-    /// client skip messages that it never received.
+    /// When a backlog is discarded, its messages are dropped, but its replies are normally still sent. A cursor in such
+    /// a reply would make the client skip the dropped messages. After this call, new replies are therefore dropped
+    /// together with the messages.
     func stopKeepingReplies() { keepsReplies = false }
 }
 
@@ -64,9 +64,9 @@ extension ClientConnection {
         let mayResubscribe = session == connection && dialect.tracksSubscriptions
         switch notice {
         case .gap where mayResubscribe, .subscriptionEnded where mayResubscribe:
-            // Pass the notice to the protocol adapter now. If it were delayed, the client might subscribe again first,
-            // and the adapter would apply the notice to the new subscription. The frames that the adapter writes still
-            // go to the end of the backlog.
+            // Do not queue this notice behind the backlog. The client might subscribe again in the meantime, and the
+            // protocol adapter would then apply the old notice to the new subscription. The client still sees the right
+            // order, because the adapter's output goes to the end of the backlog.
             return true
         case .event, .gap, .cursor, .subscriptionEnded:
             guard backlog != nil || queuedBytes > Backlog.threshold else { return true }
@@ -94,8 +94,8 @@ extension ClientConnection {
     /// frames. The client resumes from its cursor.
     func discardBacklog() {
         guard let backlog, let connection else { return }
-        // Drop this connection's frames in the shared batch too. They would move the client's cursor past the dropped
-        // messages.
+        // Drop this connection's frames in the shared batch too. They are newer than the dropped messages, so the
+        // client would resume after them and miss the dropped messages.
         backlog.isWriting = false
         loop.excludeFromBatch(connection)
         let entries = backlog.entries

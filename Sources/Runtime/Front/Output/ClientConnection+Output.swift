@@ -19,12 +19,12 @@ extension ClientConnection {
         if outbound.queue.isEmpty { loop.stopDirectSend(connection) }
         outbound.queue.append(bytes)
         outbound.queuedBytes += bytes.readableBytes
-        // Stop holding back output (`isOutputHeld`) once there is too much of it. Held output never makes the
-        // connection congested, so nothing else limits its size.
+        // If too much output is being held back (`isOutputHeld`), send it now. The usual backpressure does not apply to
+        // held output, so it could otherwise grow without limit.
         if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
         if outbound.isFull { sendQueue() }
-        // Request a flush even if the queue is empty now. A loop compresses only a limited number of bytes between two
-        // flushes, so compression would stop without one.
+        // Request a flush even if the queue is empty now. Each flush resets the loop's budget for compression. Without
+        // flushes, the budget would run out and messages would be sent uncompressed.
         needsFlush()
     }
 

@@ -8,9 +8,9 @@ import NIOCore
 /// The ``Hub`` has a list of subscribers for each topic. Until the flush, the frames for those subscribers wait in one
 /// batch that they share (``SharedBatches``).
 extension FrontLoop {
-    /// Writes a message for all subscribers on a list. The message is added to their shared batch, once for each
-    /// encoding (``WireForm``) that can be shared. A connection that is excluded from the batch gets the message
-    /// through its own queue.
+    /// Writes a message for all subscribers on a list. The subscribers share one batch of output, and the message is
+    /// added to the batch once per encoding (``WireForm``). Connections that cannot use the batch get the message
+    /// through their own queues.
     func writeFrames(_ item: Sequenced, to members: Hub.List, of list: ListID) {
         let batch = batches[list] ?? openBatch(for: members, of: list)
         for form in members.formsInUse {
@@ -43,8 +43,8 @@ extension FrontLoop {
         if case .branch = owner(connection) { return hub.join(list, connection, index(of: .branch)) }
         guard let client = client(connection) else { return }
         hub.join(list, connection, client.form)
-        // The list's unsent batch contains messages from before this connection subscribed. The connection must not get
-        // them.
+        // Exclude the new subscriber from the list's unsent batch, because those messages were published before it
+        // subscribed.
         batches[list]?.exclude(connection)
     }
 
@@ -165,8 +165,8 @@ extension FrontLoop {
 
     // MARK: Descriptors
 
-    /// The value in ``descriptors`` that disables direct sends. It is set if the connection uses TLS, has queued
-    /// frames, or is closing.
+    /// A placeholder in ``descriptors`` for a socket that must not be written to directly. It is used while the
+    /// connection has queued frames or is closing, and always with TLS.
     static var noDirectSend: CInt { -1 }
 
     /// Allows fan-out to write directly to a connection's socket. The connection must have no other pending output.

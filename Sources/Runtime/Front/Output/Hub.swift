@@ -18,7 +18,7 @@ package struct Hub {
         /// Maps the index of a connection to its position in `connections`.
         fileprivate var memberIndexes: [UInt32: UInt32] = [:]
 
-        /// The encodings that the connections on the list use.
+        /// The encodings that are used by the connections on this list.
         package var formsInUse: some Sequence<WireForm.Index> { counts.lazy.map(\.form) }
 
         package func contains(_ connection: ConnectionID) -> Bool { position(of: connection) != nil }
@@ -41,7 +41,7 @@ package struct Hub {
 
     package init() {}
 
-    /// Adds a connection, which must not be on the list yet.
+    /// Adds a connection to a subscriber list. The connection must not be on the list yet.
     package mutating func join(_ list: ListID, _ connection: ConnectionID, _ form: WireForm.Index) {
         let index = Int(list.index)
         while lists.count <= index { lists.append(nil) }
@@ -55,8 +55,7 @@ package struct Hub {
         lists[index]!.count(form, 1)
     }
 
-    /// Removes a connection and moves the last connection into its place. Has no effect if the connection is not on the
-    /// list.
+    /// Removes a connection from a subscriber list, if it is on the list. The list's last connection fills the gap.
     package mutating func leave(_ list: ListID, _ connection: ConnectionID) {
         let index = Int(list.index)
         guard index < lists.count, let memberIndex = lists[index]?.position(of: connection) else { return }

@@ -68,8 +68,8 @@ package final class SendRing {
         queued.removeAll(keepingCapacity: true)
     }
 
-    /// Sends through the ring. If the kernel does not process a socket, that socket stays in `queued`, so that the
-    /// caller can send to it separately.
+    /// Sends to all queued sockets with one io_uring call. Sockets that the kernel did not process stay in `queued`,
+    /// and the caller then sends to them one by one.
     private func sendTogether(_ bytes: UnsafeRawBufferPointer, _ outcome: (Int, DirectSendOutcome) -> Void) {
         for (index, socket) in queued.enumerated() {
             guard let entry = io_uring_get_sqe(ring) else {

@@ -1,24 +1,24 @@
 import Broker
 import NIOCore
 
-/// The batches that one loop has not sent yet, at most one for each list of the ``Hub``.
+/// The output batches that one event loop has not sent yet. Each subscriber list (see ``Hub``) has at most one.
 ///
 /// All connections on a subscriber list get the same frames. So they share one batch instead of queueing the frames
 /// separately. At the next flush, each connection gets the batch with one `send`.
 ///
-/// A connection waits for at most one batch, which is sent after everything in the connection's own queue. If anything
-/// else is written to the connection, that output must come after the batch. So the connection is first *excluded* from
-/// the batch, and the batch's frames are copied to the connection's queue.
+/// A connection takes part in at most one batch at a time. The flush sends the connection's own queue first, and then
+/// the batch. New output in that queue would therefore overtake the batch. To prevent this, the batch's frames are
+/// copied to the queue before any new output, and the connection is *excluded* from the batch.
 struct SharedBatches {
     /// The open batches, by list index.
     private var batches: [SharedBatch?] = []
-    /// The subscriber lists that got a new batch since the last flush, in order.
+    /// The subscriber lists for which a batch was started since the last flush, oldest first.
     private var opened: [ListID] = []
     /// For each connection (by index), the subscriber list whose batch will be sent to that connection at the next
     /// flush.
     private var awaited: [ListID?] = []
 
-    /// The open batch of a list; nil if it has none.
+    /// The unsent batch of a subscriber list; nil if the list has none.
     subscript(list: ListID) -> SharedBatch? { Int(list.index) < batches.count ? batches[Int(list.index)] : nil }
 
     mutating func open(_ list: ListID) -> SharedBatch {
@@ -75,7 +75,8 @@ final class SharedBatch {
         if bytes[Int(form)]?.writeImmutableBuffer(frame) == nil { bytes[Int(form)] = frame }
     }
 
-    /// Counts a message. Call it once, after appending the message's frame in every encoding.
+    /// Adds one to the batch's message count. Call it once per message, after the message has been appended in every
+    /// encoding.
     func countFrame() { frameCount += 1 }
 
     func exclude(_ connection: ConnectionID) { excluded.insert(connection) }

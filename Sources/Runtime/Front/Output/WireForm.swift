@@ -16,18 +16,18 @@ package enum WireForm: Equatable, Sendable {
     case frame(EventEncoding, window: DeflateWindow?)
     /// The encoded message alone, for plain TCP. All subscribers with the same form get the same bytes.
     case unframed(EventEncoding)
-    /// A part of an HTTP response. All subscribers with the same form get the same text, followed by a per-subscriber
-    /// ending (``StreamDialect/ending(of:)``).
+    /// An event in a streamed HTTP response. All subscribers with the same encoding share the event's text. Each
+    /// subscriber then gets its own suffix (``StreamDialect/ending(of:)``).
     case stream(EventEncoding)
-    /// A WebSocket frame that says which subscription it belongs to (``BranchForm``). All subscriptions share the
-    /// encoded message, and each adds its own prefix and suffix. Subscriptions with the same prefix, suffix and
-    /// compression share the whole frame.
+    /// A WebSocket frame that names the subscription it belongs to (``BranchForm``). The message is encoded once, and
+    /// each subscription adds its own prefix and suffix. If two subscriptions have the same prefix, suffix and
+    /// compression, they share the whole frame.
     case branch
 
-    /// The position of a form in ``FrontLoop/forms``.
+    /// The index of an encoding in ``FrontLoop/forms``.
     package typealias Index = UInt16
 
-    /// Whether all subscribers with this form get the same bytes, so that they can share a batch.
+    /// Whether all subscribers with this encoding get the same bytes, so that they can share one batch of output.
     var isBatched: Bool {
         switch self {
         case .frame, .unframed: true
@@ -35,7 +35,7 @@ package enum WireForm: Equatable, Sendable {
         }
     }
 
-    /// The same form with another encoding.
+    /// A copy with the same framing but with `encoding` as its event encoding.
     func with(_ encoding: EventEncoding) -> WireForm {
         switch self {
         case .frame(_, let window): .frame(encoding, window: window)
@@ -45,7 +45,8 @@ package enum WireForm: Equatable, Sendable {
         }
     }
 
-    /// A hash of the form, used to choose a cell of the ``FrameExchange``. It is the same on all loops, but not unique.
+    /// A hash of the encoding, used to choose a cell in the ``FrameExchange`` cache. All event loops compute the same
+    /// hash. Different encodings can have the same hash.
     var number: UInt16 {
         switch self {
         case .frame(let encoding, window: nil): UInt16(encoding.id) << 2
@@ -73,7 +74,8 @@ extension FrontLoop {
         if hasFrames { writeFrames(item, to: members, of: list) }
     }
 
-    /// Returns the frame that all subscribers with this form share; nil if their bytes differ.
+    /// Returns the encoded message that all subscribers with the encoding `form` share. Returns nil if each of these
+    /// subscribers needs different bytes.
     func frame(of item: Sequenced, in form: WireForm.Index) -> ByteBuffer? {
         if case .unframed(let encoding) = forms[Int(form)] { return bytes(of: item, encoding) }
         guard case .frame(let encoding, let window) = forms[Int(form)] else { return nil }
@@ -129,7 +131,7 @@ extension FrontLoop {
         }
     }
 
-    /// Returns the position of a form in `forms`. Adds the form if it is new.
+    /// Returns the index of a message encoding in `forms`. Adds the encoding if it is new.
     func index(of form: WireForm) -> WireForm.Index {
         if let known = forms.firstIndex(of: form) { return WireForm.Index(known) }
         precondition(forms.count <= Int(WireForm.Index.max), "too many wire forms")
@@ -142,7 +144,7 @@ extension EventEncoding {
     var opcode: Opcode { isBinary ? .binary : .text }
 }
 
-/// The key under which a branch's frame is cached. Branches with equal keys share the frame.
+/// The cache key for the frame of one subscription (``BranchID``). Subscriptions with equal keys share the frame.
 private struct BranchFrame: Hashable {
     let form: BranchForm
     let window: DeflateWindow?

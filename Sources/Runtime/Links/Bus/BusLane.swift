@@ -99,7 +99,8 @@ final class BusLane {
         helloPause = min(helloPause * 2, settings.helloIntervalLimit)
     }
 
-    /// If there is no session, makes the next hello due now and resets the backoff.
+    /// If there is no session with the peer, schedules the next handshake message (hello) for now and resets the
+    /// backoff.
     func sendHelloSoon(to now: MonotonicTime, settings: BusSettings) {
         guard sealer == nil else { return }
         helloTime = min(helloTime, now)
@@ -111,7 +112,8 @@ final class BusLane {
         isBlocked = false
     }
 
-    /// Sends at most `limit` frames. Returns how many plaintext bytes have left the queue.
+    /// Sends at most `limit` frames. Returns the total size, before encryption, of the frames that were removed from
+    /// the queue.
     func send(_ limit: Int, hellos: HelloSealer, counters: inout LinkCounters) -> Int {
         guard let socket, !isBlocked else { return 0 }
         if let hello, !send(hello, over: socket, hellos: hellos, counters: &counters) { return 0 }

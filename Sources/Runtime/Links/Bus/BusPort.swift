@@ -167,8 +167,8 @@ final class BusPort {
         }
     }
 
-    /// The connection to evict next. This finds the address with the most unauthenticated connections, and returns the
-    /// oldest of those connections.
+    /// The unauthenticated connection to close next. It is the oldest one from the address with the most
+    /// unauthenticated connections.
     private var nextToEvict: BusConnection? {
         let strangers = connections.filter { $0.node == nil }
         let counts = Dictionary(grouping: strangers, by: \.source).mapValues(\.count)

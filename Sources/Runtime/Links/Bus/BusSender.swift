@@ -7,7 +7,8 @@ import Synchronization
 final class BusSender {
     /// Maximum number of frames that are sent to one peer before the sender continues with the next peer.
     private static let turn = 64
-    /// Minimum interval between the extra hellos that ``BusState/Command/sendHellos`` causes.
+    /// The minimum interval between unscheduled handshake messages (hellos), which ``BusState/Command/sendHellos``
+    /// requests.
     private static let extraHelloInterval = Duration.milliseconds(200)
 
     private let bus: BusCore
@@ -51,8 +52,9 @@ final class BusSender {
         return nil
     }
 
-    /// Sends the queued frames on the calling thread. Does nothing if any other kind of command is queued too. Only the
-    /// send thread may run those commands, because they can block, or close a descriptor that it is polling.
+    /// Sends the queued frames on the calling thread. Does nothing if other commands, such as a connect or a
+    /// disconnect, are queued too. Those commands must run on the send thread: they can block, or close a descriptor
+    /// that the send thread is polling.
     ///
     /// - Returns: false if work is left for the send thread.
     func sendQueuedFrames() -> Bool {

@@ -14,7 +14,7 @@ struct BusState {
         case frame(NodeID, [UInt8])
         /// Start a session with this peer process.
         case opened(LinkEnd)
-        /// Answer a hello, within the rate limit.
+        /// Reply to a peer's handshake message (hello), if the rate limit allows it.
         case answer(LinkHello)
         /// Send a handshake message (hello) now to every peer that has no session.
         case sendHellos
@@ -30,7 +30,8 @@ struct BusState {
     struct Queue {
         /// The total size of the frames, in bytes.
         var bytes = 0
-        /// Whether a frame was dropped and the owner waits for ``BusEvent/writable(_:)``.
+        /// Whether a frame was dropped because the queue was full. If so, ``BusEvent/writable(_:)`` is reported once
+        /// there is room again.
         var refused = false
     }
 
@@ -87,7 +88,8 @@ struct BusState {
         guard queues[hello.sender.node] != nil else { return LinkSessions.Outcome(dropped: .stranger) }
         let outcome = sessions.apply(hello)
         if let peer = outcome.ended { ended.append(peer) }
-        // Open the session before answering, because the answer contains the new session's first counter.
+        // Open the session before answering the peer's hello, because the answer contains the counter of the session's
+        // first frame.
         if outcome.opened { commands.append(.opened(hello.sender)) }
         if outcome.answer { commands.append(.answer(hello)) }
         return outcome

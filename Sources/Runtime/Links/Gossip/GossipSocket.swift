@@ -67,7 +67,7 @@ final class GossipCore: Sendable {
         var isClosing = false
     }
 
-    /// A fixed size in bytes that is added for each command when the size of the queue is computed.
+    /// The estimated memory overhead of one queued command, in bytes. It counts towards the queue's size limit.
     private static let commandCost = 64
 
     let identity: LinkIdentity

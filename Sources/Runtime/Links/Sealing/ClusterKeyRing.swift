@@ -13,7 +13,8 @@ package struct ClusterKeyRing: Sendable, CustomStringConvertible {
     package struct Key: Sendable, Equatable, CustomStringConvertible {
         /// The 32 secret bytes.
         package let bytes: [UInt8]
-        /// Identifies the key in frames. Two keys can have the same index; the receiver then tries both.
+        /// A short identifier of the key, which is sent in each frame. If two keys happen to have the same identifier,
+        /// the receiver tries both.
         package let index: UInt8
 
         fileprivate init(_ bytes: [UInt8]) {
@@ -82,9 +83,9 @@ package enum ClusterKeyError: Error, Equatable, Sendable, CustomStringConvertibl
     case tooMany
     /// This line, counted from 1, is neither 64 hexadecimal digits nor base64.
     case malformed(line: Int)
-    /// This key, counted from 1, does not have 32 bytes.
+    /// A key is not 32 bytes long. `key` is its position in the list, counted from 1.
     case wrongLength(key: Int, bytes: Int)
-    /// This key, counted from 1, is a duplicate.
+    /// A key occurs twice. `key` is the duplicate's position in the list, counted from 1.
     case repeated(key: Int)
 
     package var description: String {

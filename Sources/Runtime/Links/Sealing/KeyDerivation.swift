@@ -42,8 +42,8 @@ package struct LinkEnd: Hashable, Sendable {
     }
 }
 
-/// Derives the encryption keys of a cluster for one link. The cluster's name is the salt, so clusters with the same key
-/// and different names cannot communicate.
+/// Derives the encryption keys for one link between nodes (the bus or gossip). The cluster's name is used as the salt.
+/// Two clusters with different names therefore cannot communicate, even if they have the same cluster key.
 package struct KeySchedule: Sendable {
     private let salt: [UInt8]
     private let channel: LinkChannel

@@ -63,7 +63,7 @@ package struct SealedHeader: Equatable, Sendable {
 }
 
 extension UnsafeRawBufferPointer {
-    /// Reads 8 bytes at an offset, in big-endian order.
+    /// Reads a big-endian 64-bit integer at an offset.
     func bigEndianInteger(at offset: Int) -> UInt64 {
         UInt64(bigEndian: loadUnaligned(fromByteOffset: offset, as: UInt64.self))
     }

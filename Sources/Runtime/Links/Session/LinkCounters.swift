@@ -1,6 +1,7 @@
 /// Why a received frame, or a frame to send, was dropped.
 package enum DropReason: Int, Error, CaseIterable, Sendable {
-    /// Data with an invalid tag. It was forged, damaged, or encrypted for an earlier process of this node.
+    /// A data frame or packet that failed authentication. It was forged, damaged, or encrypted for this node before its
+    /// last restart.
     case forged
     /// Too short for its header and tag.
     case truncated
@@ -18,11 +19,12 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case wrongCluster
     /// A verified hello with invalid fields.
     case malformed
-    /// Data from a process without a session. One of the two nodes has restarted.
+    /// Data from a peer process with which this node has no session. The peer or this node has restarted.
     case staleBoot
-    /// A hello that refers to an earlier process or session of this node. It is late or a replay.
+    /// A handshake message (hello) that answers an earlier process or session of this node. It has arrived late or is a
+    /// replay.
     case staleEcho
-    /// A hello from a node that allows larger messages than this node can receive.
+    /// A handshake message (hello) from a peer whose maximum message size is too large for this node to receive.
     case limitMismatch
     /// A handshake message (hello) from a node that the bus was not asked to connect to.
     case stranger

@@ -5,8 +5,8 @@ import Model
 ///
 /// All hellos are padded to the same length, so an answer is never larger than the hello that it answers.
 ///
-/// Readers ignore the padding, so later versions can put new fields there. `versions.highest` is such a field. A build
-/// that is older than this field sends zero in its place, and checks only `versions.lowest`.
+/// Readers ignore the padding, so later versions can put new fields there. For example, `versions.highest` was added in
+/// this way. Older builds send zero for that field, and check only `versions.lowest`.
 package struct LinkHello: Equatable, Sendable {
     /// The version of this layout.
     package static let layout: UInt8 = 1
@@ -15,7 +15,7 @@ package struct LinkHello: Equatable, Sendable {
     /// Maximum length of a host name, in bytes (RFC 1035 §2.3.4).
     package static let maximumHost = 255
 
-    /// What the sender knows about the receiver.
+    /// The values that a hello copies from the peer's last hello. They prove that the hello is not a replay.
     package struct Echo: Equatable, Sendable {
         /// Identifies the receiver's process.
         package var boot: Boot
@@ -33,9 +33,9 @@ package struct LinkHello: Equatable, Sendable {
     /// A challenge: the receiver must send this value back in its `echo`. The value changes when a session between the
     /// two nodes opens or ends, so a replayed hello never has the right value.
     package var ticket: UInt64
-    /// What the sender knows about the receiver; nil if the sender has no earlier hello from the receiver.
+    /// The values from the receiver's last hello, sent back to it; nil if the sender has not received a hello yet.
     package var echo: Echo?
-    /// Whether the sender has a session with the process named in `echo`.
+    /// Whether the sender already has a session with the receiver's process (`echo.boot`).
     package var hasSession: Bool
     /// Every frame that the sender encrypts from now on has this counter or a higher one.
     package var firstCounter: UInt64
@@ -118,6 +118,6 @@ extension ByteWriter {
 extension ByteReader {
     fileprivate mutating func boot() throws(FormatError) -> Boot { Boot(high: try u64(), low: try u64()) }
 
-    /// Reads a two-byte version. Values above 255 become 255, a version that no build uses.
+    /// Reads a version number of two bytes. Values above 255 are clamped to 255, which no build uses as its version.
     fileprivate mutating func version() throws(FormatError) -> UInt8 { UInt8(clamping: try u16()) }
 }

@@ -2,7 +2,8 @@ import Model
 
 /// How a node identifies itself to its peers.
 package struct LinkIdentity: Sendable {
-    /// How many bytes a frame may have in addition to its message, for headers and the other fields of the record.
+    /// How many bytes a frame needs at most in addition to the message itself: for headers and the other fields of the
+    /// record.
     package static let messageEnvelope = 64 * 1024
 
     /// The node's permanent id.
@@ -32,7 +33,7 @@ package struct LinkIdentity: Sendable {
         self.versions = versions
     }
 
-    /// This node's end of all sessions.
+    /// The ids of this node and of its current process, as they appear in sessions with peers.
     package var end: LinkEnd { LinkEnd(node: node, boot: boot) }
 }
 

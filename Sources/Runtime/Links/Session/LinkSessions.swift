@@ -34,14 +34,14 @@ package struct LinkSessions: Sendable {
     package struct Outcome: Equatable, Sendable {
         /// The hello has opened a session, or replaced the session with the peer's previous process.
         package var opened = false
-        /// There was a session already, and the peer knows this node's current process.
+        /// The hello belongs to an existing session, and shows that the peer knows this node's current process.
         package var confirmed = false
         /// A session that ended because of this hello: either an earlier session with the same node, or an evicted
         /// session.
         package var ended: LinkEnd?
         /// Whether to answer with a hello.
         package var answer = false
-        /// Why the hello was rejected, for the counters of dropped frames; nil if it is not counted as dropped.
+        /// Why the hello was dropped, for the metrics; nil if it was not dropped.
         package var dropped: DropReason?
 
         package init(
@@ -59,8 +59,8 @@ package struct LinkSessions: Sendable {
     private let identity: LinkIdentity
     private let bound: Int
     private let frameLimit: Int
-    /// Maximum number of sessions per node: 1 on the bus, 2 for gossip. If it is 1, hellos from another process with
-    /// this node's own id are refused.
+    /// The maximum number of sessions with one peer: 1 on the bus, 2 for gossip. The bus (limit 1) also refuses a
+    /// handshake from another process that claims this node's own id.
     private let sessionsPerNode: Int
     private var sessions: [NodeID: [Session]] = [:]
     private var lastTicket: UInt64 = 1
@@ -92,7 +92,8 @@ package struct LinkSessions: Sendable {
         messageLimit >= 0 && messageLimit <= frameLimit - LinkIdentity.messageEnvelope - SealedHeader.dataOverhead
     }
 
-    /// Creates a hello that starts a handshake. It has an echo only if a session with the node already exists.
+    /// Creates the message (hello) that starts a handshake. If a session with the node already exists, the hello also
+    /// repeats the peer's values from that session (the echo).
     package func hello(to node: NodeID?, firstCounter: UInt64) -> LinkHello {
         hello(with: node.flatMap { self[$0] }, firstCounter: firstCounter)
     }
@@ -128,18 +129,19 @@ package struct LinkSessions: Sendable {
         return Outcome(opened: true, ended: ended, answer: !hello.hasSession)
     }
 
-    /// Records that valid data arrived from the latest session of a node.
+    /// Marks the newest session with a node as recently active. Call it when valid data arrives.
     package mutating func heard(_ node: NodeID) {
         if let boot = self[node]?.boot { heard(LinkEnd(node: node, boot: boot)) }
     }
 
-    /// Records that valid data arrived from a session.
+    /// Marks the session with this peer process as recently active. Call it when valid data arrives.
     package mutating func heard(_ end: LinkEnd) {
         guard let index = sessions[end.node]?.firstIndex(where: { $0.boot == end.boot }) else { return }
         sessions[end.node]![index].heard = tick()
     }
 
-    /// Ends the latest session with a node. Returns the peer's end of that session.
+    /// Ends the newest session with a node. Returns the ids of the peer node and process, or nil if there was no
+    /// session.
     @discardableResult
     package mutating func forget(_ node: NodeID) -> LinkEnd? {
         guard let session = self[node] else { return nil }
@@ -149,12 +151,13 @@ package struct LinkSessions: Sendable {
     private mutating func forget(_ end: LinkEnd) -> LinkEnd {
         sessions[end.node]?.removeAll { $0.boot == end.boot }
         if sessions[end.node]?.isEmpty == true { sessions[end.node] = nil }
-        // Change the ticket, so that hellos from the old session are rejected from now on.
+        // Change the challenge value (ticket), so that nobody can replay the handshake of the old session.
         defaultTicket = newTicket()
         return end
     }
 
-    /// Checks whether a hello is acceptable at all. Returns the reason if it can never open a session; otherwise nil.
+    /// Returns the reason why a handshake message (hello) can never open a session. Returns nil if the hello is
+    /// acceptable.
     func refusal(of hello: LinkHello) -> DropReason? {
         if hello.sender.boot == identity.boot { return .reflected }
         if hello.sender.node == identity.node, sessionsPerNode == 1 { return .duplicateIdentity }
@@ -162,8 +165,8 @@ package struct LinkSessions: Sendable {
         return Self.fits(messageLimit: hello.messageLimit, frameLimit: frameLimit) ? nil : .limitMismatch
     }
 
-    /// The challenge value (ticket) that a peer must send back. On the bus, a restarted peer must send back the ticket
-    /// of the old session, which its new session replaces.
+    /// The challenge value (ticket) that a peer must send back in its hello. On the bus, a restarted peer must send
+    /// back the ticket of the session from before its restart.
     private func ticket(for end: LinkEnd) -> UInt64 {
         (self[end] ?? (sessionsPerNode == 1 ? self[end.node] : nil))?.ticket ?? defaultTicket
     }
@@ -200,8 +203,8 @@ package struct LinkSessions: Sendable {
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if sessionsPerNode == 1, let replaced = own.first {
-            // There is no need to change `defaultTicket` to prevent a replay of this hello. The hello echoed the old
-            // session's ticket, which becomes invalid when that session is removed.
+            // The hello that opened the new session cannot be replayed: it contains the old session's challenge value
+            // (ticket), which is removed here. So `defaultTicket` can stay as it is.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }

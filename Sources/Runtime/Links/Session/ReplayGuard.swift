@@ -5,8 +5,8 @@ package struct ReplayGuard: Sendable {
     package static let window: UInt64 = 1024
 
     private var highest: UInt64
-    /// Records which of the last 1,024 counters were received, in bit `counter mod 1024`. Nil on the bus, where frames
-    /// arrive in order.
+    /// A bitmap of the last 1,024 counters: bit `counter mod 1024` is set if that counter was received. Nil for the TCP
+    /// bus, where frames arrive in order.
     private var taken: [UInt64]?
     /// The lowest counter that is valid in this session.
     private let first: UInt64
@@ -18,7 +18,7 @@ package struct ReplayGuard: Sendable {
         taken = channel == .bus ? nil : [UInt64](repeating: 0, count: Int(Self.window) / 64)
     }
 
-    /// Whether a counter is new. Does not record it.
+    /// Returns false if a frame with this counter may be a replay. It only checks the counter, and does not record it.
     package func admits(_ counter: UInt64) -> Bool {
         if counter > highest { return true }
         guard let taken, counter >= first, highest - counter < Self.window else { return false }
