@@ -17,18 +17,19 @@ package protocol Ledger: AnyObject {
     /// The last generation of a topic that was deleted; 0 if there is none.
     func deletedGeneration(of name: TopicName) -> UInt32
 
-    /// Sequences messages. Returns one result for each message, in the same order.
+    /// Publishes messages: puts them in order and assigns their offsets. Returns one result for each message, in the
+    /// same order.
     func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>]
 
-    /// Sequences the creation of a topic.
+    /// Creates a topic. The creation goes through the node's sequencer, which orders all writes.
     func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal>
 
-    /// Sequences new settings of a topic.
+    /// Changes a topic's settings. The change goes through the node's sequencer, which orders all writes.
     func changeTopic(_ name: TopicName, retention: Retention?, permission: PermissionMask?) -> Result<
         TopicWrite, Refusal
     >
 
-    /// Sequences the deletion of a topic.
+    /// Deletes a topic. The deletion goes through the node's sequencer, which orders all writes.
     func destroyTopic(_ name: TopicName) -> Result<TopicWrite, Refusal>
 
     /// Runs deferred work. The event loop calls this at the end of each iteration, after it has sent its deliveries.
@@ -43,10 +44,11 @@ package protocol Ledger: AnyObject {
     ///   records wake the loop only after the mailbox has been emptied.
     func drainMailbox(atMost count: Int) -> (batch: [Sequenced], hasMore: Bool)
 
-    /// In one atomic step, reads the topics' heads (their latest offsets) and drains this loop's mailbox.
+    /// In one atomic step, reads the latest offsets of the topics (`heads`) and removes the undelivered records from
+    /// this loop's mailbox (`batch`).
     ///
-    /// The caller delivers the batch first, and then adds the subscriber. That way, the subscriber receives exactly the
-    /// messages after the heads.
+    /// To add a subscriber, the caller first delivers `batch` to the existing subscribers. The new subscriber then
+    /// receives exactly the messages after `heads`.
     func heads(of topics: [TopicName]) -> (heads: [Cursor], sequence: UInt64, batch: [Sequenced])
 }
 
@@ -63,7 +65,7 @@ extension Ledger {
     /// The default for ledgers that defer no work.
     package func endTurn() {}
 
-    /// Sequences a message of a system topic, and creates the topic first if it is missing.
+    /// Publishes a message to a system topic. If the topic does not exist, creates it first.
     func write(_ draft: Draft, creating topic: TopicCreation) -> Result<Receipt, Refusal> {
         let result = publish([draft])[0]
         guard case .failure(.topicUnknown) = result else { return result }
@@ -99,7 +101,8 @@ package struct TopicCreation: Sendable {
         self.source = source
     }
 
-    /// The topic as it would be after its creation. It is used to check permissions.
+    /// The definition that the topic will have once it is created. It is used to check permissions before the topic
+    /// exists.
     var preview: TopicDefinition {
         TopicDefinition(
             name: name, generation: 1, kind: kind, durability: durability, owner: owner, groups: groups,

@@ -28,6 +28,6 @@ package struct SessionReads<Job> {
 
     package mutating func countCheckedNames(_ count: Int) { namesChecked += count }
 
-    /// Called when the other sessions have had their turn.
+    /// Resets ``namesChecked`` after the session has paused to let other sessions run.
     package mutating func resetCheckedNames() { namesChecked = 0 }
 }

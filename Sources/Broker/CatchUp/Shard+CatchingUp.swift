@@ -8,8 +8,8 @@ extension Shard {
         defer { endTurn(&turn, into: &effects) }
         guard let sessionIndex = sessions.index(of: connection), !sessions[sessionIndex].isCongested else { return }
         sessions[sessionIndex].isCongested = true
-        // HTTP requests do not count as slow consumers. They use the congestion signal only to receive a result one
-        // chunk at a time.
+        // Do not count an HTTP request as a slow consumer. It reports congestion only in order to receive its result
+        // one chunk at a time.
         if sessions[sessionIndex].dialect != Session.requestDialect { counters[.congestions] += 1 }
         for topic in sessions[sessionIndex].feeds.keys.sorted() {
             let heads = topics[topic].heads

@@ -124,12 +124,13 @@ package enum Command: Sendable {
     /// Which presence events a subscription receives.
     package enum PresenceOptions: Sendable {
         case none
-        /// Who is typing.
+        /// The subscription receives typing events.
         case typing
-        /// Who joins and leaves. The subscriber itself is not shown as present. Only allowed with an exact topic name.
+        /// The subscription receives an event when someone joins or leaves. The subscriber itself is not shown as
+        /// present. Only allowed with an exact topic name.
         case observer
-        /// Who joins, leaves and types. The subscriber itself is shown to the others as present. Only allowed with an
-        /// exact topic name.
+        /// The subscription receives an event when someone joins, leaves or types. The subscriber itself is shown to
+        /// the others as present. Only allowed with an exact topic name.
         case member
     }
 
@@ -199,7 +200,7 @@ package enum Command: Sendable {
     /// A request to one of a topic's responders.
     package struct Ask: Sendable {
         package var topic: TopicName
-        /// One JSON value, byte for byte.
+        /// The request's data: one JSON value, exactly as the client sent it.
         package var payload: [UInt8]
         /// How long the client waits for the complete answer; default 30 s.
         package var timeout: Duration
@@ -215,7 +216,7 @@ package enum Command: Sendable {
     package struct RequestReply: Sendable {
         /// The `replyTo` number that came with the request.
         package var replyTo: UInt64
-        /// One JSON value, byte for byte. The last reply can be empty.
+        /// The reply's data: one JSON value, exactly as the responder sent it. It can be empty in the last reply.
         package var payload: [UInt8]
         package var isLast: Bool
         /// The responder's error message; nil if the request did not fail. A reply with a failure is the last one and
@@ -242,8 +243,7 @@ package enum Command: Sendable {
         package var subject: TraceSubject
         /// Whether to trace messages from now on. If false, the reply only describes the subscribers of the topic.
         package var follows: Bool
-        /// If the traced user is not connected, the trace checks the permissions of this principal instead; nil if
-        /// unknown.
+        /// The identity to use for permission checks if the traced user is not connected; nil if it is unknown.
         package var absentee: Principal?
 
         package init(_ subject: TraceSubject, follows: Bool = true, absentee: Principal? = nil) {

@@ -34,7 +34,8 @@ extension ContentType {
         return writer.bytes
     }
 
-    /// The value of `encoding` in JSON protocols; nil for JSON.
+    /// The value of the field `encoding` in JSON protocols: `text` or `base64`. It is nil if the payload itself is
+    /// JSON.
     package var encodingName: String? {
         switch self {
         case .json: nil

@@ -93,7 +93,7 @@ package struct RequestNotice: Equatable, Sendable {
     package let replyTo: UInt64
     /// The user who sent the request; empty for an anonymous user.
     package let user: String
-    /// One JSON value, byte for byte.
+    /// The request's data: one JSON value, exactly as the requester sent it.
     package let payload: [UInt8]
 
     package init(topic: TopicName, replyTo: UInt64, user: String, payload: [UInt8]) {
@@ -147,7 +147,7 @@ package enum Notice: Sendable {
     case refused(Refusal)
     /// The node's metrics, sent once a second.
     indirect case figures(StatusReport)
-    /// The metrics stop, because the user may no longer see them.
+    /// The node stops sending metrics, because the user has lost the permission to see them.
     case figuresEnded(Refusal)
     /// The payload of a ``UserInstruction`` for this connection.
     case instruction([UInt8])

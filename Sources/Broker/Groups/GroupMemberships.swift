@@ -29,7 +29,7 @@ package struct GroupMemberships {
         var ackTimeout: Duration
         /// Whether the subscription is active, so that the member can receive messages.
         var isLive = false
-        /// The highest offsets reported to the member so far.
+        /// The cursor that the member was last told: the highest offset in each partition.
         var reported = Cursor()
     }
 
@@ -131,8 +131,8 @@ package struct GroupMemberships {
         return number
     }
 
-    /// Returns the cursor update to send to a member before the next message. With this update, the member's cursor
-    /// skips the earlier messages that went to other members.
+    /// Returns a cursor update to send to a group member before its next message. The update moves the member's cursor
+    /// past earlier messages that went to other members.
     ///
     /// - Parameter unseen: the offsets that have not been reported to the member yet. After the call, it contains only
     ///   offsets that come after the message.

@@ -25,7 +25,7 @@ package struct GroupRecord: Equatable {
     var user: String?
     /// Where the group started. Earlier messages never belonged to the group.
     package var start: Cursor
-    /// All messages up to here were acknowledged or abandoned.
+    /// All messages up to this cursor were acknowledged or abandoned.
     private(set) var done: Cursor
     /// Messages beyond `done` that were acknowledged or abandoned out of order. Older versions of Roost ignore this
     /// field.
@@ -141,7 +141,7 @@ package struct GroupRecord: Equatable {
         settled.keepLongest(Self.rangeLimit)
     }
 
-    /// Whether the group has yet to acknowledge or abandon its first message.
+    /// True if the group has not acknowledged or abandoned any message yet.
     var isUnused: Bool { settled.isEmpty && !done.offsets.contains { $0.value > start[$0.key] } }
 
     /// The last offset of a partition that the group can skip. Each message up to this offset was acknowledged, was
@@ -154,14 +154,15 @@ package struct GroupRecord: Equatable {
     }
 }
 
-/// A group's record, and when this node received it.
+/// A queue group's stored progress (its record), and when this node received the record.
 struct KnownGroup {
     var record: GroupRecord
     /// The local sequence number of the group's first record.
     let sequence: UInt64
     /// Whether this node wrote the first record.
     let isOwn: Bool
-    /// The value of ``KnownGroups/recordCount`` when the group's newest record arrived.
+    /// How many `$groups` records this loop had merged when the group's newest record arrived (see
+    /// ``KnownGroups/recordCount``).
     var mark: UInt64
     /// When the group last had members, or when its first record arrived.
     var lastUsed: MonotonicTime

@@ -160,10 +160,10 @@ package struct GroupRecords {
         return true
     }
 
-    /// Returns the groups among `keys` whose records must be renewed (written again) now; empty if no check is due.
-    /// Renewal keeps retention from dropping a record from `$groups`, and keeps the group from expiring.
+    /// Returns the groups among `keys` whose records must be written to `$groups` again now. The result is empty if no
+    /// check is due. Without a new copy of its record, a group would expire, or retention would drop the record.
     ///
-    /// Groups that had no members for a long time are not renewed.
+    /// Groups that have had no members for a long time are left out.
     package mutating func dueRenewals(
         of keys: some Collection<GroupKey>, _ members: GroupMembers, _ topics: Topics, at now: Now
     ) -> [GroupKey] {

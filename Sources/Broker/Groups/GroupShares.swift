@@ -46,8 +46,8 @@ package struct GroupShares {
 
     /// Whether this node dispatches a partition's messages.
     package func includes(_ partition: Partition, of key: GroupKey) -> Bool {
-        // A live node dispatches its own messages, even if it was not known to be alive when partitions were last
-        // assigned.
+        // Check `living` as well as the last assignment. A node may have come back since that assignment, and it then
+        // dispatches its own messages.
         partition.origin == own || !living.contains(partition.origin) && included(partition, of: key)
     }
 

@@ -5,7 +5,7 @@ struct KnownGroups {
     private var groups: [GroupKey: KnownGroup] = [:]
     private var keysOfTopics: [TopicName: Set<GroupKey>] = [:]
     private var countsOfUsers: [String: Int] = [:]
-    /// The number of records of `$groups` that were merged.
+    /// How many records from `$groups` have been merged so far.
     var recordCount: UInt64 = 0
 
     var count: Int { groups.count }

@@ -129,7 +129,8 @@ package struct QueueGroups {
         keysOfTopics[key.topic].append(key)
     }
 
-    /// Starts the groups of a new topic. Their members may have been announced before the topic was known.
+    /// Starts the queue groups of a new topic. Members can exist already, because this loop may learn about a member
+    /// before it learns about the topic.
     package mutating func topicCreated(_ topic: TopicName, _ topics: Topics) {
         for key in members.keys(of: topic) where !key.acknowledges && dispatchers[key] == nil {
             startWithoutRecord(key, topics)
@@ -158,7 +159,8 @@ package struct QueueGroups {
     package mutating func offer(_ item: Sequenced, _ message: Message, _ topics: inout Topics, _ turn: inout Turn) {
         if message.topic == GroupRecord.topic { return merge(item, message, &topics, &turn) }
         for key in keysOfTopics[message.topic] ?? ArrivalList() where dispatchers[key]!.isCaughtUp {
-            // Nothing is queued for a group without members, because the log has the messages.
+            // If the group has no members or its queue is full, do not queue the message. The group reads it from the
+            // log later.
             if dispatchers[key]!.members.isEmpty || dispatchers[key]!.isFull(waitingLimits) {
                 fallBehind(key, after: item.sequence - 1, &topics)
             } else {
@@ -230,7 +232,7 @@ package struct QueueGroups {
         guard dispatchers[key]?.read == id else { return }
         dispatchers[key]!.read = nil
         guard case .success(let page) = result else {
-            // The group retries the read with the next scheduled work, after `groupRetry` at the latest.
+            // Try the read again later, within the time `groupRetry`.
             groupsWithWork.insert(key)
             return wake(at: turn.now.monotonic + settings.groupRetry, &turn)
         }
@@ -354,8 +356,8 @@ package struct QueueGroups {
     private mutating func redeliver(
         _ work: GroupDispatcher.Work, of key: GroupKey, because trouble: String, _ turn: inout Turn
     ) {
-        // While this node was cut off from the cluster, another node may have dispatched the message and received the
-        // acknowledgement.
+        // Skip the retry if the message is already done. While this node was cut off from the cluster, another node may
+        // have dispatched the message and received the acknowledgement.
         guard key.acknowledges, !work.isHandedOver, !records.isSettled(work.offset, of: work.partition, key) else {
             return noteProgress(of: key, &turn)
         }
@@ -466,7 +468,7 @@ package struct QueueGroups {
     /// Whether this node has decided, at least once since startup, which partitions it dispatches.
     package var hasAssignedPartitions: Bool { shares.assignedAmong != nil }
 
-    /// Updates which living nodes are unreachable.
+    /// Updates the set of nodes that are alive, but that this node cannot reach.
     package mutating func reachChanged(_ nodes: Set<NodeID>, hasRecovered: Bool, _ turn: inout Turn) {
         unreachable = nodes
         guard hasRecovered else { return }
@@ -499,8 +501,8 @@ package struct QueueGroups {
         guard let returned else { return nil }
         for key in given.keys.sorted() {
             let own = Set(partitions(of: key, topics).filter { shares.includes($0, of: key) })
-            // A node that counted as dead may have reappeared for a short time. This node skipped that node's messages
-            // during that time, so read those partitions again.
+            // A node that was considered dead may have come back for a short time. While it was back, the dispatcher
+            // skipped its messages. Read its partitions again, so that those messages are not lost.
             let stale = given[key]!.filter { returned.contains($0.origin) }
             dispatchers[key]!.handOver(given[key]!.subtracting(own).union(stale))
             rewind(key, own.subtracting(given[key]!.subtracting(stale)), &topics)
@@ -581,8 +583,8 @@ package struct QueueGroups {
         }
     }
 
-    /// Rewinds the dispatcher. This is needed when a record from another node has moved the group's start to an earlier
-    /// offset. Messages that were already enqueued are not enqueued again.
+    /// Moves a group's read position back. This is needed when another node's record shows that the group starts at an
+    /// earlier offset. Messages that were already enqueued are not enqueued again.
     private mutating func goBack(
         _ key: GroupKey, _ partitions: Set<Partition>, from before: GroupRecord, _ topics: inout Topics
     ) {
@@ -600,7 +602,8 @@ package struct QueueGroups {
         guard dispatchers[key] == nil, key.loop(of: location.loops) == location.loop, let record = records[key],
             topics[key.topic]?.definition.generation == record.generation
         else { return }
-        // The group skips partitions that other nodes dispatch. It reads the partitions of this node from the log.
+        // Start from the group's recorded progress. From there, the group reads this node's partitions from the log,
+        // and skips the partitions that other nodes dispatch.
         var readThrough = record.start
         for (partition, offset) in record.done.offsets { readThrough.advance(partition, to: offset) }
         dispatchers[key] = GroupDispatcher(

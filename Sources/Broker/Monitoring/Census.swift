@@ -25,7 +25,7 @@ package struct CensusReport: Sendable {
     var clients: UInt64?
     var subscribers: [TopicName: UInt64] = [:]
 
-    /// The maximum number of topics in one part.
+    /// The maximum number of topics in one ``CensusReport``. A longer answer is split into several reports.
     static let topicLimit = 1_000
 }
 

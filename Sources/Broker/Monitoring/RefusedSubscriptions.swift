@@ -17,7 +17,7 @@ struct RefusedSubscriptions {
     private var entries: [RefusedSubscription] = []
     /// The index of the oldest entry when the buffer is full.
     private var oldest = 0
-    /// How many entries each connection has. Most have none, so the search can be skipped for them.
+    /// The number of stored refusals for each connection. Most connections have none, so a lookup can skip the search.
     private var counts: [ConnectionID: Int] = [:]
 
     mutating func append(_ entry: RefusedSubscription) {

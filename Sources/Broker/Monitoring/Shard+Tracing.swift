@@ -1,8 +1,8 @@
 import Model
 
-// Gives the parts that trace messages a view of the other parts.
+// Passes a read-only view of the shard's state (``LoopView``) to the code that traces messages.
 //
-// The two `trace` methods are never inlined, so that the view does not enlarge the stack frames of publishing and live
+// The two `trace` methods are never inlined. Otherwise, the view would enlarge the stack frames of publishing and live
 // delivery.
 
 extension Shard {

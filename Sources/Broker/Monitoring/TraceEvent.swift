@@ -67,7 +67,8 @@ package struct TraceEvent: Equatable, Sendable {
         package var user: String
         /// The session's id. It is the `source` of the messages that the session publishes.
         package var session: String
-        /// The client's connection. It is nil for a publisher that is known only by the name in its message.
+        /// The client's connection. It is nil if the client is a publisher and only its name is known, from the
+        /// message.
         package var location: Location?
 
         /// The connection on its node, and the protocol that it uses.
@@ -99,7 +100,7 @@ package struct TraceEvent: Equatable, Sendable {
     package var outcome: Outcome?
     /// The reason as text for operators; may be empty.
     package var reason = ""
-    /// The number of subscribers or events that this event stands for.
+    /// For an event that summarizes several subscribers or dropped events: how many there are.
     package var count: UInt64 = 0
     /// For a client that is not reading, when it was last heard from; nil if unknown.
     package var since: WallTime?
@@ -185,9 +186,9 @@ package struct TraceReport: Equatable, Sendable {
     package var leftOut: UInt64 = 0
     package let node: NodeID
     package let loop: Int
-    /// Usually 0. When a loop has finished reporting the current state of the subscribers (see
-    /// ``TraceOrder/explains``), it sets this to the number of event loops on its node. The receiver then knows that
-    /// this loop is done, and how many loops it must wait for.
+    /// Usually 0. In the report that completes a loop's description of its subscribers (see ``TraceOrder/explains``),
+    /// this is the number of event loops on the node. The receiver then knows that this loop is done, and how many
+    /// loops it must wait for.
     package var loops = 0
 
     package init(id: TraceID, events: [TraceEvent], leftOut: UInt64 = 0, node: NodeID, loop: Int, loops: Int = 0) {

@@ -17,8 +17,8 @@ struct TraceWatches {
     private(set) var refusals = RefusedSubscriptions()
     /// Who is connected to the other nodes.
     private var users = KnownUsers()
-    /// For each trace that has asked for the state of the subscribers: how many clients have yet to be confirmed as
-    /// reading or not reading.
+    /// For each trace that has asked whether the subscribers are reading: the number of clients for which the answer is
+    /// still unknown.
     private var unexplained: [TraceID: Int] = [:]
 
     /// One trace for which this loop reports events.
@@ -67,7 +67,8 @@ struct TraceWatches {
         }
     }
 
-    /// Whether a message can be reported. If the rate limit is exceeded, the message is counted as left out.
+    /// Whether the trace's rate limit allows reporting another message. If not, adds 1 to the number of omitted
+    /// messages.
     private mutating func admitsMessage(_ index: Int, at now: MonotonicTime) -> Bool {
         if watches[index].pace.tryAcquire(at: now) { return true }
         watches[index].leftOut += 1
@@ -233,8 +234,8 @@ struct TraceWatches {
         let time = turn.now.wall
         reportChecks(passed, &turn) { check in
             guard check.event.kind == .delivery else { return check.event }
-            // If the message was still queued, it had not been written before the ping. The pong then does not prove
-            // that the client has read it.
+            // Only a message with the outcome `sent` was written before the ping. For a message that was still queued,
+            // the pong does not prove that the client has read it.
             guard check.event.outcome == .sent else { return nil }
             var event = check.event
             (event.outcome, event.time) = (.received, time)
@@ -300,7 +301,8 @@ struct TraceWatches {
             let check = ReceiptChecks.Check(trace: watches[index].id, event: event, startTime: turn.now.monotonic)
             _ = receipts.append(check, of: connection)
         }
-        // The ping must follow the message, which is written only at the end of this iteration of the event loop.
+        // Schedule the ping instead of sending it now. The ping must come after the message, and the message is written
+        // only at the end of this iteration of the event loop.
         if receipts.count > before { turn.schedule(.receipts, at: turn.now.monotonic) }
     }
 

@@ -29,7 +29,7 @@ package struct ArrivalOrder: Equatable, Sendable {
 
     package init(from heads: Cursor) { (start, end) = (heads, heads) }
 
-    /// The number of steps and cursor entries, as a measure of memory use.
+    /// An estimate of the memory use, counted in steps and cursor entries rather than in bytes.
     var size: Int { 4 + steps.count + start.entryCount + end.entryCount }
 
     /// Records that a partition's messages up to an offset have arrived.
@@ -55,8 +55,8 @@ package struct ArrivalOrder: Equatable, Sendable {
         } else {
             steps.append(step)
         }
-        // Drop consecutive unordered steps together. Otherwise, `start` could become a combination of offsets that the
-        // node never had.
+        // If consecutive steps have an unknown order, drop all of them together. Dropping only some could leave `start`
+        // at a combination of offsets that the node never had.
         var isInsideUnordered = false
         while steps.count > Self.stepLimit || isInsideUnordered, let first = steps.popFirst() {
             start.advance(first.partition, to: first.last)

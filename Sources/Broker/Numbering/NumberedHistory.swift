@@ -43,7 +43,7 @@ package struct NumberedPage: Sendable {
 }
 
 extension TopicPage {
-    /// The page with its ``numbers`` copied into the messages.
+    /// A copy of the page in which each message carries its number from ``numbers``.
     var withNumberedMessages: TopicPage {
         guard !numbers.isEmpty else { return self }
         var page = self

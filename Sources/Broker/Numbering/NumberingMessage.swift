@@ -2,7 +2,7 @@ import Model
 
 /// The messages that nodes exchange so that a client can resume on one node with a ``Bookmark`` from another.
 package enum NumberingMessage: Sendable {
-    /// Reports in which order an event loop has received a topic's latest messages.
+    /// Reports the order in which an event loop has received a topic's latest messages.
     case order(TopicName, issuer: Partition, loop: Int, ArrivalOrder)
     /// Asks for the cursor of a bookmark.
     case locate(RequestID, TopicName, Bookmark)

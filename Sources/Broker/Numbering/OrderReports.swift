@@ -4,14 +4,14 @@ import Model
 /// messages are numbered for ``Bookmark``s.
 struct OrderReports {
     private var unsent: [TopicName: (generation: UInt32, order: ArrivalOrder)] = [:]
-    /// The topics that were reported since ``renew(_:)`` last ran.
+    /// The topics for which a report was sent since the last call to ``renew(_:)``.
     private var reported: Set<TopicName> = []
     /// The topics whose reports must be repeated.
     private var renewals: Set<TopicName> = []
     private var lastSent = MonotonicTime.zero
 
-    /// The minimum time between two reports. If this node fails, its clients resume on other nodes. There, they may
-    /// again receive the messages that arrived after the last report.
+    /// The minimum time between two reports to the other nodes. It is short because of failover: if this node fails,
+    /// its clients resume on other nodes, and may get duplicates of the messages that were not reported yet.
     private static let pause = Duration.milliseconds(5)
     /// How often a topic with subscribers is reported even without new messages, so that peers do not forget it.
     static let renewalInterval = Duration.seconds(300)
@@ -31,7 +31,8 @@ struct OrderReports {
         unsent[topic.name]?.order.append(partition, through: offset)
     }
 
-    /// Schedules a repeat report for every reported topic that still has subscribers.
+    /// Schedules another report for each recently reported topic that still has subscribers, so that peers do not
+    /// forget its order.
     mutating func renew(_ turn: inout Turn) {
         guard !reported.isEmpty else { return }
         renewals.formUnion(reported)
@@ -70,7 +71,7 @@ struct PeerOrders {
     private var newerSize = 0
     private var newerSince = MonotonicTime.zero
 
-    /// The limit on the total ``ArrivalOrder/size`` of the orders in one table. It corresponds to about 40 MB.
+    /// The limit on the total ``ArrivalOrder/size`` of the entries in `newer`. It corresponds to about 40 MB.
     private static let sizeLimit = 1_000_000
     private static let ageLimit = Duration.seconds(3_600)
 

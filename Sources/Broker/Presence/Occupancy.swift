@@ -9,24 +9,25 @@ package struct Occupancy {
     /// The maximum number of subscriber counts on a node. Each event loop announces one count per topic. A subscription
     /// that would exceed this limit is refused.
     package static let entriesPerNode = 250_000
-    /// The maximum number of topics that a connection watches. Further ones are ignored.
+    /// The maximum number of topics whose subscriber counts one connection can watch. Further topics are ignored.
     package static let watchLimit = 100
     /// Counts up to this value are reported at once. Larger ones are reported after ``countDelay``.
     package static let immediateCountLimit = 100
     package static let countDelay: Duration = .seconds(5)
 
     private let location: ShardLocation
-    /// The number of counted subscriptions on this loop.
+    /// For each topic, the number of this loop's subscriptions that have the option `counted`.
     private var ownCounts: [TopicName: Int] = [:]
-    /// The number of counted subscriptions on this loop, by client address.
+    /// For each client address, the number of this loop's subscriptions that have the option `counted`.
     private var countsOfAddresses: [AddressKey: Int] = [:]
-    /// The number of counted subscriptions on all nodes. Topics without any are left out.
+    /// The number of subscriptions to each topic, across all nodes. Only subscriptions with the option `counted` are
+    /// included. Topics without any are left out.
     package private(set) var counts: [TopicName: Int] = [:]
     private var countObservers: [TopicName: ConnectionList] = [:]
-    /// The topics whose count is reported after a delay.
+    /// The topics whose subscriber count is waiting to be reported after a delay.
     private var delayed: Set<TopicName> = []
     private var userObservers: [TopicName: ConnectionList] = [:]
-    /// The connections to notify when a topic gets its first counted subscription, or loses its last.
+    /// The connections to notify when a topic's subscriber count changes from 0 or to 0.
     private var watchers: [TopicName: ConnectionList] = [:]
     private var watched: [ConnectionID: [TopicName]] = [:]
 
@@ -36,12 +37,12 @@ package struct Occupancy {
 
     /// Returns the reason why a subscription with these options cannot be added.
     package func refusal(of options: OccupancyOptions, in name: TopicName, from address: AddressKey) -> Refusal? {
-        // Ordinary topics may fill only half of the limit. This leaves room for system topics, to which only authorized
-        // clients can subscribe.
+        // Ordinary topics may use only half of the limit. The other half is reserved for system topics, to which only
+        // authorized clients can subscribe.
         let limit = Self.entriesPerNode / location.loops / (name.isSystem ? 1 : 2)
         guard options.contains(.counted), ownCounts[name] == nil, ownCounts.count >= limit else { return nil }
-        // Clients with few subscriptions may exceed the limit a little. Subscribers of ordinary topics can be
-        // anonymous, so their subscriptions are counted by IP address instead of by user.
+        // Clients with few subscriptions may exceed the limit a little. A client is identified by its IP address here,
+        // because subscribers of ordinary topics can be anonymous.
         let extra = name.isSystem ? 0 : reserve(beyond: limit, forUserWith: countsOfAddresses[address, default: 0])
         return ownCounts.count < limit + extra ? nil : .presenceLimit(limit)
     }
@@ -71,7 +72,8 @@ package struct Occupancy {
         turn.emit(.announce([count > 0 ? .set(key, entry) : .remove(key)]))
     }
 
-    /// Replaces the topics that a connection watches, and reports their current counts.
+    /// Sets the topics whose subscriber counts a connection watches, replacing its previous list. Sends the current
+    /// counts to the connection.
     package mutating func watch(_ names: [TopicName], for connection: ConnectionID, _ turn: inout Turn) {
         stopWatching(connection)
         for name in names.prefix(Self.watchLimit) where watchers[name]?.contains(connection) != true {

@@ -17,7 +17,8 @@ package struct Presence {
     private(set) var counts = AnnouncementCounts<ConnectionID>()
     /// The connections that receive presence events of a topic, in the order in which they subscribed.
     private var observers: [TopicName: ConnectionList] = [:]
-    /// The member counts to send for large topics. In these topics, clients get the count instead of individual events.
+    /// The member counts that are waiting to be sent. In a topic with many members, clients get this count instead of
+    /// an event for each join and leave.
     private var owedCounts: [TopicName: Int] = [:]
     /// The connections that receive typing events, in the order in which they subscribed.
     private var typingObservers = FilterTree<ConnectionList>()
@@ -62,8 +63,8 @@ package struct Presence {
         return announced < settings.presences ? nil : .presenceLimit(settings.presences)
     }
 
-    /// Applies the presence options of a subscription that has just become active. They replace the options of the
-    /// previous subscription to the same filter.
+    /// Applies the presence options of a subscription that has just become active. If it replaces a subscription to the
+    /// same filter, `before` holds the old options.
     package mutating func subscribed(
         _ filter: TopicFilter, _ options: Command.PresenceOptions, before: Command.PresenceOptions,
         _ participant: Participant, channel: ChannelOptions = ChannelOptions(), _ turn: inout Turn
@@ -212,7 +213,8 @@ package struct Presence {
 
     // MARK: Counted subscriptions
 
-    /// The number of counted subscriptions on all nodes. Topics without any are left out.
+    /// The number of subscriptions to each topic, across all nodes. Only subscriptions with the option `counted` are
+    /// included. Topics without any are left out.
     package var subscriberCounts: [TopicName: Int] { occupancy.counts }
 
     /// Returns the reason why a subscription with these options cannot be added; nil if it can.
@@ -230,7 +232,8 @@ package struct Presence {
         occupancy.change(name, of: connection, at: address, from: old, to: new, &turn)
     }
 
-    /// Replaces the topics that a connection watches, and reports their current counts.
+    /// Sets the topics whose subscriber counts a connection watches, replacing its previous list. Sends the current
+    /// counts to the connection.
     package mutating func watch(_ names: [TopicName], for connection: ConnectionID, _ turn: inout Turn) {
         occupancy.watch(names, for: connection, &turn)
     }

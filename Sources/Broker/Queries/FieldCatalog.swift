@@ -12,8 +12,8 @@ package struct FieldCatalog: Sendable {
     /// The maximum total size of the keys in one path, in bytes. The limit bounds memory use, because each field name
     /// repeats the keys of its parents.
     ///
-    /// The limit also keeps the stored keys identical to the keys in the messages: `streamSafe` does not change texts
-    /// of this length.
+    /// The limit is also low enough that `streamSafe` never alters a key. So the stored keys are identical to the keys
+    /// in the messages.
     private static let pathLimit = 256
 
     /// What was found at one path.
@@ -140,7 +140,7 @@ package struct FieldCatalog: Sendable {
 
     /// One possible meaning of a name, and how well it fits.
     private struct Candidate {
-        /// The best fit comes first.
+        /// How well a field matches a name in a query. The cases are ordered from best to worst.
         enum Fit: Comparable {
             case exact, otherCase, open
         }

@@ -67,9 +67,9 @@ extension Query {
 /// The values of a query's parameters.
 package enum QueryParameters: Sendable, Equatable {
     case none
-    /// The first value belongs to `?1`.
+    /// Values by position. The first value is for the parameter `?1`.
     case positional([QueryValue])
-    /// The names have no `:`, `@` or `$`.
+    /// Values by parameter name. The names are given without the prefix `:`, `@` or `$`.
     case named([(name: String, value: QueryValue)])
 
     /// Reads the values from a JSON array or object. Nested objects and arrays are passed to SQL as text.

@@ -28,8 +28,8 @@ package struct QueryColumn: Sendable, Equatable {
     package let name: String
     /// The special meaning of the column, for protocols that show it differently.
     package let role: Role
-    /// The field names of the earlier columns that hold a whole message. When a row is flattened into one object, a
-    /// field of this column must be renamed if its name is in this set.
+    /// The field names that earlier columns already use. Only columns that hold a whole message contribute names. When
+    /// a row is flattened into one object, a field of this column must be renamed if its name is in this set.
     package let taken: Set<String>
 
     package enum Role: Sendable {

@@ -11,7 +11,7 @@ package struct RunningQueries {
     package typealias Waiting = (reference: RequestReference, query: Query)
 
     private struct Client {
-        /// Oldest first.
+        /// The connection's running queries, oldest first.
         var running: [QueryID] = []
         var waiting: [Waiting] = []
     }

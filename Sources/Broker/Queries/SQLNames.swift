@@ -47,7 +47,7 @@ extension SQLParser {
         return (found, references, edits)
     }
 
-    /// Splits a path into its table and the rest. The longest known table name wins.
+    /// Splits a dotted name into a table name and a field path. If several table names match, the longest is used.
     private func split(
         _ parts: [String], _ known: Set<String>, _ longest: Int
     ) -> (qualifier: String?, path: String) {
@@ -68,15 +68,15 @@ extension SQLParser {
         for (index, table) in found.enumerated() { own[table.scope, default: []].append(index) }
         var visible: [[Int]] = []
         for (number, scope) in scopes.enumerated() {
-            // An enclosing `SELECT` always has a lower number.
+            // `visible` already has an entry for the enclosing `SELECT`, because that `SELECT` has a lower number.
             let outer = scope.parent.map { visible[$0] } ?? []
             visible.append(own[number].map { ($0 + outer).sorted() } ?? outer)
         }
         return visible
     }
 
-    /// For each `SELECT`, whether it can see a source other than a topic, such as a subquery. Sources of enclosing
-    /// `SELECT`s count too.
+    /// For each `SELECT`, whether it can use data that does not come directly from a topic, such as a subquery. The
+    /// `FROM` clauses of the enclosing `SELECT`s are checked too.
     private func scopesWithOthers() -> [Bool] {
         var found = scopes.map(\.hasOtherSources)
         for table in tables where commonNames.contains(table.table.name.uppercased()) {

@@ -219,7 +219,7 @@ struct SQLParser {
         return hasIndex
     }
 
-    /// Replaces `_meta.*` with all metadata fields of a message, as Lenses does.
+    /// Replaces `_meta.*` with all metadata fields of a message. Lenses, an SQL tool for Kafka, does the same.
     private mutating func mentionMetadata(_ parts: [String], _ range: Range<Int>) {
         for (number, name) in Self.metadata.enumerated() {
             mentions.append(
@@ -229,7 +229,7 @@ struct SQLParser {
         }
     }
 
-    /// The metadata fields in `_meta`, with the names that Lenses uses.
+    /// The names of the metadata fields in `_meta`. They are the same as in Lenses, an SQL tool for Kafka.
     package static let metadata = ["offset", "partition", "timestamp", "__keysize", "__valuesize"]
 
     private mutating func addTable(

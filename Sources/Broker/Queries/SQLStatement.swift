@@ -22,7 +22,7 @@ package struct SQLStatement: Sendable {
         package let tables: [Int]
         /// The path of the field. Its levels are separated by dots.
         package let path: String
-        /// Whether all of these tables must have the field, as with `USING`.
+        /// Whether the field must exist in every table in ``tables``, like a field in `JOIN … USING`.
         package let isShared: Bool
         /// Whether the name can also be something else: an alias of a column, or a column of a subquery.
         package let mayBeOther: Bool
@@ -46,7 +46,8 @@ package struct SQLStatement: Sendable {
     let columnsEnd: Int
     private let sql: [UInt8]
 
-    /// The columns that are part of `*`, and that a query can also select by name.
+    /// The names of the columns that hold a message's key and value. `*` includes these columns, and a query can also
+    /// select them by name.
     package static let facets: Set<String> = ["_key", "_value"]
 
     /// The internal column name for `_key` or `_value` when a query selects it next to `*`, as in `SELECT *, _key`. It

@@ -49,7 +49,7 @@ struct LoadBalancer<Member: Assignee> {
         guard nodes != avoided else { return }
         let changed = nodes.symmetricDifference(avoided)
         avoided = nodes
-        // Sorted, so that the order does not depend on hash values.
+        // Sort the members, so that their order does not depend on hash values.
         let concerned = members.values.filter { changed.contains($0.address.node) && !$0.isResting }
         for member in concerned.sorted(by: { $0.address.session < $1.address.session }) {
             if nodes.contains(member.address.node) {
@@ -114,7 +114,7 @@ private struct Ranks {
     private static let candidates = 100
 
     private var levels: [ArrivalList<String>] = []
-    /// No session has a load below this value.
+    /// A lower bound on the load of all sessions. The search for the least loaded session starts here.
     private var lowest = 0
 
     mutating func append(_ session: String, at load: Int) {

@@ -41,7 +41,7 @@ package enum PeerMessage: Sendable {
     /// Reports who is connected to an event loop.
     case users(UserList)
 
-    /// Whether the sender gets the message back if the destination node is unreachable, and in which cases.
+    /// Says in which cases an undeliverable message is returned to its sender.
     package var returnPolicy: ReturnPolicy {
         switch self {
         // Once a request is sent, the responder may be processing it. So only unsent requests can be rerouted.
@@ -278,7 +278,7 @@ extension ByteWriter {
 }
 
 extension RequestID {
-    /// Both ids consist of the same fields and have the same encoding.
+    /// A `DeliveryID` has the same fields as a `RequestID`, so the two share one encoding.
     fileprivate init(_ id: DeliveryID) { self.init(origin: id.origin, loop: id.loop, number: id.number) }
 }
 

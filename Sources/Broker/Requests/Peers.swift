@@ -16,7 +16,7 @@ package struct Peers {
     struct Change {
         /// Nodes that have become unreachable, sorted.
         let lost: [NodeID]
-        /// Nodes that are no longer unreachable: they can be reached again, or are no longer members. Sorted.
+        /// Nodes that were unreachable before, and have now either become reachable or left the cluster. Sorted.
         let recovered: [NodeID]
         let hasEndedRuns: Bool
 

@@ -32,10 +32,10 @@ extension Shard {
         return requests.registrationRefusal(name, sessions[sessionIndex].connection, announced: announced)
     }
 
-    /// The number of presence entries that count towards this loop's limit when `user` wants to add an entry.
+    /// The number of presence entries to compare with this loop's limit when `user` wants to add an entry.
     ///
-    /// Topic members, responders and group members each have an entry. A user with few entries gets extra room beyond
-    /// the limit, so that other users cannot lock that user out. The extra room is subtracted from the result.
+    /// Topic members, responders and group members each have an entry. A user with few entries may exceed the limit, so
+    /// that other users cannot lock that user out. For such a user, the result is lower than the real number.
     func announcedCount(for user: String) -> Int {
         let total =
             presence.announcedCount + requests.announcedCount + memberships.counts.total + consumers.groups.counts.total

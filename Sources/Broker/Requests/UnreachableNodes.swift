@@ -16,7 +16,7 @@ struct UnreachableNodes {
 
     /// Replaces the set of unreachable nodes.
     ///
-    /// - Returns: the nodes that became unreachable and those that no longer are, sorted.
+    /// - Returns: the nodes that were added to the set (`lost`) and removed from it (`recovered`), each sorted.
     mutating func update(_ nodes: Set<NodeID>, at now: MonotonicTime) -> (lost: [NodeID], recovered: [NodeID]) {
         let change = (lost: nodes.subtracting(self.nodes).sorted(), recovered: self.nodes.subtracting(nodes).sorted())
         for node in change.lost { since[node] = now }

@@ -38,8 +38,8 @@ extension Shard {
         }
         sessions[sessionIndex].deferReply()
         sessions[sessionIndex].reads.enqueue(.retained(lookup))
-        // Read each later page in a new iteration of the event loop, so that a long search does not block other
-        // connections.
+        // Unless this is the first page, wait for the next iteration of the event loop. In this way, a long search does
+        // not block other connections.
         guard last == nil else { return turn.schedule(.listing(sessions[sessionIndex].connection), at: .zero) }
         startReads(sessionIndex, &turn)
     }
@@ -63,7 +63,8 @@ extension Shard {
         turn.emit(.read(id, read))
     }
 
-    /// Handles the result of reading the retained row for the first topic in `lookup.names`.
+    /// Handles the result of reading a retained message from the table `$retained`. The message belongs to the first
+    /// topic in `lookup.names`.
     func retainedRead(
         _ result: Result<TopicPage, Refusal>, _ lookup: RetainedLookup, _ connection: ConnectionID, _ turn: inout Turn
     ) {

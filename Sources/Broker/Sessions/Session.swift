@@ -14,7 +14,8 @@ package struct Session {
     var subscriptions = SmallDictionary<TopicFilter, Subscription>()
     /// The subscriptions whose filters have a wildcard.
     var wildcards = SessionWildcards()
-    /// How many cursor entries count towards ``ShardSettings/pendingCursorEntriesPerConnection``.
+    /// The number of cursor entries that the node keeps for this session. It is limited by
+    /// ``ShardSettings/pendingCursorEntriesPerConnection``.
     var pendingCursorEntries = 0
     /// The subscriptions that are being set up, by filter.
     var tasks: [TopicFilter: Set<SubscribeTask.ID>] = [:]
@@ -65,13 +66,15 @@ package struct Session {
         /// Whether the subscription remains while its topic does not exist.
         var waitsForTopic = false
         var occupancy: OccupancyOptions = []
-        /// The client's start cursors for topics that match the wildcard, but that this event loop does not know yet.
+        /// The cursors that the client sent for topics that this event loop does not know yet. Only topics that match
+        /// the wildcard are included.
         var pendingCursors: [TopicName: Cursor] = [:]
-        /// How many entries of the subscription's `since` cursors count towards the session's limit on cursor entries.
-        /// See `Cursor.excessEntryCount`.
+        /// The number of entries in the subscription's `since` cursors that are charged to the session's limit on
+        /// cursor entries. See `Cursor.excessEntryCount`.
         var excessEntryCount = 0
 
-        /// How many cursor entries count towards the session's limit.
+        /// The number of cursor entries that this subscription adds to the session's total. The total is limited by
+        /// ``ShardSettings/pendingCursorEntriesPerConnection``.
         var cursorEntryCount: Int { pendingCursors.entryCount + excessEntryCount }
     }
 

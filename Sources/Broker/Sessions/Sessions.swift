@@ -13,7 +13,7 @@ package struct Sessions {
     private var storage: [Session?] = []
     /// The sessions of each user who is logged in.
     private var ofUsers: [String: SmallDictionary<ConnectionID, Void>] = [:]
-    /// Increases when a user's first session starts or last session ends.
+    /// A counter that increases whenever the set of connected users changes.
     private(set) var usersVersion: UInt64 = 0
     /// Sessions that ended recently.
     private(set) var ended = EndedSessions()

@@ -23,7 +23,7 @@ struct SmallDictionary<Key: Hashable, Value> {
         }
         _modify {
             if let entry = first, entry.key == key {
-                // Removes the only other reference to the value, so that it is changed without a copy.
+                // Clear `first`, so that the value is uniquely referenced and can be changed without a copy.
                 first = nil
                 var value: Value? = entry.value
                 defer { if let value { first = (key, value) } }

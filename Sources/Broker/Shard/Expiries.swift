@@ -7,8 +7,8 @@ import Model
 struct Expiries {
     static let grain: Duration = .milliseconds(10)
 
-    /// The items, grouped by their rounded expiry time. A set that becomes empty is kept until its time, because a
-    /// deadline is still scheduled for it.
+    /// The items, grouped by their rounded expiry time. An empty set is not removed before that time, because its timer
+    /// is still running.
     private var buckets: [MonotonicTime: Set<Item>] = [:]
 
     /// Something that can time out.
@@ -23,8 +23,9 @@ struct Expiries {
         case flight(UInt64)
     }
 
-    /// Adds a timeout. Returns the rounded time, at which the caller must schedule a deadline. Returns nil if that
-    /// deadline already exists.
+    /// Adds a timeout, and rounds its time up to ``grain``.
+    ///
+    /// - Returns: the rounded time, for which the caller must set a timer; nil if a timer is already set for that time.
     mutating func insert(_ item: Item, at time: MonotonicTime) -> MonotonicTime? {
         let time = Self.rounded(time)
         guard buckets[time]?.insert(item) == nil else { return nil }

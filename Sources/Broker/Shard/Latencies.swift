@@ -46,8 +46,8 @@ package struct Latencies: Equatable, Sendable {
     private var histograms = [LatencyHistogram](repeating: LatencyHistogram(), count: Latency.allCases.count)
     private var pending: [Pending] = []
 
-    /// The maximum size of `pending`. When it is full, further messages reuse the start time of the latest entry of the
-    /// same kind.
+    /// The maximum number of entries in `pending`. If the list is full, a new measurement gets no entry of its own. It
+    /// uses the start time of the latest entry for the same kind of latency.
     package static let pendingLimit = 1_024
 
     private struct Pending: Equatable {

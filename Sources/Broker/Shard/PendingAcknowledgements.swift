@@ -22,8 +22,8 @@ package struct PendingAcknowledgements {
 
     package enum Content {
         case reply(Reply)
-        /// A subscription is waiting for the record to become durable. The id identifies the wait, which then ends as
-        /// if the other nodes had confirmed an announcement.
+        /// A subscription is waiting for its queue group's record to be durable. When it is, the shard confirms this
+        /// id, and the setup of the subscription continues.
         case announcement(InterestID)
         /// A write of a consumer's record. The consumer waits for the result.
         case consumerRecord(ConsumerAddress)

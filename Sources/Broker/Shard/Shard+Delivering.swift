@@ -146,7 +146,7 @@ extension Shard {
         turn.emit(.notify(sessions[sessionIndex].connection, .cursor(name, unseen)))
     }
 
-    /// Called when a subscriber's cursor notice cannot be delayed any longer.
+    /// Called when it is time to tell a subscriber its new cursor, after messages were skipped for it.
     func noticeIsDue(
         _ connection: ConnectionID, _ topic: TopicIndex, _ turn: inout Turn
     ) {
@@ -178,8 +178,8 @@ extension Shard {
         }
     }
 
-    /// The reason to report when offsets are missing from a topic's live messages. Returns nil for a table, because it
-    /// only misses old row versions, which need no report.
+    /// The reason to report when offsets are missing from a topic's live messages. Returns nil for a table: there, the
+    /// missing offsets are only old row versions, which need no report.
     func liveGapReason(_ topic: TopicIndex) -> Gap.Reason? {
         topics[topic].definition.kind == .table ? nil : jumpReason(topic)
     }

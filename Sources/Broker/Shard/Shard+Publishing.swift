@@ -5,8 +5,8 @@ import Model
 package struct PublishBatch {
     package var drafts: [Draft] = []
     var entries: [Entry] = []
-    /// The tables in which a publisher wants to delete a row. Each such row must be read first. The reads start after
-    /// the batch is sequenced.
+    /// The tables in which this batch deletes a row. A row must be read before it is deleted. These reads start after
+    /// the batch has been passed to the sequencer.
     var removals: Set<TopicName> = []
 
     package struct Entry {
@@ -192,6 +192,6 @@ extension Shard {
 }
 
 extension Acknowledgement {
-    /// Whether the reply must wait until the record is durable.
+    /// Whether the reply must wait until the message is on disk.
     var waits: Bool { self == .stored || self == .replicated }
 }

@@ -91,7 +91,7 @@ package final class Shard {
         case presenceCount(TopicName)
         case subscriberCount(TopicName)
         case figures
-        /// Some timeouts in ``Expiries`` expire.
+        /// One or more timeouts in ``Expiries`` are due at this time.
         case expiry(MonotonicTime)
         /// A node has been unreachable for too long. The requests that were routed to it now fail.
         case cutOff(NodeID)
@@ -160,7 +160,7 @@ package final class Shard {
         consumers.subscriberCount(of: name, among: topics)
     }
 
-    /// How many connections of this loop follow each topic; topics that nobody follows are left out.
+    /// The number of this loop's connections that receive each topic's messages. Topics without any are left out.
     package var subscriberCounts: [TopicName: UInt64] {
         topics.followerCounts.merging(
             consumers.counts(among: topics, limit: settings.namesPerTurn), uniquingKeysWith: +)
@@ -234,7 +234,7 @@ package final class Shard {
     /// Whether any reply is waiting for a sync to this node's disk.
     package var awaitsStorage: Bool { acknowledgements.awaitsStorage }
 
-    /// Whether any reply or announcement is waiting for a majority of the replicas to sync.
+    /// Whether any write is waiting for a majority of the replicas to sync it to disk.
     package var awaitsReplicas: Bool { acknowledgements.awaitsReplicas }
 
     /// Called when everything up to this local sequence number is on this node's disk.

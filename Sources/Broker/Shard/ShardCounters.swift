@@ -1,7 +1,7 @@
 /// Counters of one shard, for metrics.
 package struct ShardCounters: Equatable, Sendable {
     package enum Counter: Int, CaseIterable {
-        /// Messages that were published and sequenced.
+        /// Published messages that this node has accepted and given an offset.
         case published
         /// Requests that were refused.
         case refused
@@ -11,8 +11,8 @@ package struct ShardCounters: Equatable, Sendable {
         case pages
         /// How often a connection was too slow for the live stream.
         case congestions
-        /// Gaps that were reported to subscribers. A report to a topic's whole list of live receivers counts as one,
-        /// and so does a report to a single receiver.
+        /// Gaps that were reported to subscribers. A gap that is broadcast to many subscribers at once counts only
+        /// once.
         case gaps
         /// Subscriptions that were refused because their connection has too many.
         case subscriptionsRefused

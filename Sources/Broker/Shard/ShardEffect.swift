@@ -99,7 +99,7 @@ package struct ReadID: Hashable, Sendable {
     }
 }
 
-/// Identifies one of a shard's unconfirmed announcements.
+/// Identifies a shard's wait for a confirmation, for example that the other nodes now forward a topic's messages.
 package struct InterestID: Hashable, Sendable {
     package let rawValue: UInt64
 

@@ -12,8 +12,8 @@ package struct ShardSettings: Sendable {
     /// The maximum number of cursor entries that the node keeps for one connection; default 100,000. Clients send these
     /// entries in `since`. About 50,000 of them fit in one message.
     ///
-    /// The first 128 entries of each cursor do not count. The exception is a cursor that a wildcard subscription keeps
-    /// for a topic that the event loop may not know yet: all of its entries count.
+    /// Normally, the first 128 entries of each cursor do not count. But a wildcard subscription may have cursors for
+    /// topics that the event loop does not know yet. For those cursors, all entries count.
     package var pendingCursorEntriesPerConnection = 100_000
     /// The maximum number of pending requests per connection; default 10,000.
     package var pendingRequestsPerConnection = 10_000
@@ -86,7 +86,7 @@ package struct ShardSettings: Sendable {
     /// How long a user counts as typing after the last typing notification; default 8 s. The protocol promises at most
     /// 10 s.
     package var typingLimit: Duration = .seconds(8)
-    /// The maximum number of topics in which the user of a connection can type at the same time; default 16.
+    /// The maximum number of topics in which one connection can show a typing indicator at the same time; default 16.
     package var typingsPerConnection = 16
     /// The maximum number of requests to responders that a connection can have in flight; default 100.
     package var requestsPerConnection = 100
@@ -94,11 +94,11 @@ package struct ShardSettings: Sendable {
     package var requests = 10_000
     /// The maximum total size of a loop's in-flight requests, in bytes; default 64 MiB.
     package var requestBytes = 64 << 20
-    /// The maximum number of unanswered requests that one responder can have; default 1,000. The same limit applies to
-    /// unacknowledged group messages of a connection.
+    /// The maximum number of unanswered requests per responder; default 1,000. This is also the maximum number of
+    /// unacknowledged queue group messages per connection.
     package var openRequestsPerConnection = 1_000
-    /// The maximum size of all replies to one request, in bytes; default 4 MiB. The same limit applies to the replies
-    /// that a slow connection has not read.
+    /// The maximum total size of the replies to one request, in bytes; default 4 MiB. This is also the maximum total
+    /// size of the replies that can be queued for a slow client.
     package var replyBytes = 4 << 20
     /// How long the node of a responder can be unreachable before its requests fail; default 5 s.
     package var cutOffLimit: Duration = .seconds(5)
@@ -126,29 +126,31 @@ package struct ShardSettings: Sendable {
     /// How long the nodes wait after a node has started or stopped before they redistribute the work for queue groups;
     /// default 1 s.
     package var takeoverDelay: Duration = .seconds(1)
-    /// The longest time by which the redistribution is postponed if nodes keep starting and stopping; default 5 s.
+    /// When a node starts or stops, the work for queue groups is redistributed after a delay. Each further start or
+    /// stop extends the delay, up to this maximum; default 5 s.
     package var takeoverTimeout: Duration = .seconds(5)
-    /// Replaces ``takeoverDelay`` when this node starts, because the node must first discover its peers; default 5 s.
+    /// How long a node waits after its own start before it takes over work for queue groups; default 5 s. This is
+    /// longer than ``takeoverDelay``, because the node must first discover its peers.
     package var firstTakeover: Duration = .seconds(5)
-    /// How many records can be added to `$groups` before an unchanged group's record is written again; default 10,000.
-    /// Without the new copy, retention would eventually drop the group's record.
+    /// A queue group's record is written again after this many other records were added to `$groups`, even if the group
+    /// has not changed; default 10,000. Without the new copy, retention would eventually drop the record.
     package var groupRefresh: UInt64 = 10_000
     /// How long a group without members is remembered; default 14 days.
     package var groupMemory: Duration = .seconds(14 * 86_400)
     /// How long a group without members is remembered if it has never processed a message; default 1 h. Does not apply
     /// to groups that the topic's owner created.
     package var unusedGroupMemory: Duration = .seconds(3_600)
-    /// The limit on groups with acknowledgements in the cluster; default 1,000. A user who is not an admin can create
-    /// at most half of them.
+    /// The limit on groups with acknowledgements in the cluster; default 1,000. A user who is not an admin can use at
+    /// most half of this limit.
     package var groups = 1_000
     /// The maximum number of acknowledgements that are kept for a retry because they could not be sent to another node;
     /// default 10,000.
     package var groupAcknowledgementRetries = 10_000
-    /// The maximum number of groups with acknowledgements per topic; default 100. A user who may not manage the topic
-    /// can have at most half of them.
+    /// The maximum number of groups with acknowledgements per topic; default 100. A user without permission to manage
+    /// the topic can use at most half of this limit.
     package var groupsPerTopic = 100
-    /// The maximum number of stored consumers in the cluster; default 200,000. A user who is not an admin can have half
-    /// of them.
+    /// The maximum number of stored consumers in the cluster; default 200,000. A user who is not an admin can use at
+    /// most half of this limit.
     package var consumers = 200_000
     /// The maximum total size of the stored consumers' records, in bytes; default 256 MiB. Every node keeps the records
     /// in memory.

@@ -1,7 +1,7 @@
 import Model
 
-/// The context in which a shard processes one input. All parts of the shard share the time, the effects, and the
-/// deadlines.
+/// The context in which a shard processes one input: the current time, the effects produced so far, and the pending
+/// deadlines. The shard passes it to every method that helps to process the input.
 package struct Turn {
     package let now: Now
     /// The effects, in the order in which they must be carried out.
@@ -76,7 +76,7 @@ package struct Turn {
     mutating func removePendingRead(of id: ReadID) -> Shard.ReadPurpose? { agenda.reads.removeValue(forKey: id) }
 }
 
-/// A shard's pending deadlines and reads, kept between turns.
+/// A shard's pending deadlines and reads. They are kept from one input to the next.
 struct Agenda {
     fileprivate var deadlines = DeadlineQueue<Shard.Deadline>()
     fileprivate var expiries = Expiries()

@@ -5,8 +5,8 @@ import Model
 // ``ShardSettings/pendingCursorEntriesPerConnection``.
 
 extension Cursor {
-    /// The number of entries beyond the first 128. Only these count towards the limit. Real cursors rarely have more
-    /// than 128 entries.
+    /// The number of entries beyond the first 128. Only these entries are charged to the connection's limit on cursor
+    /// entries. Real cursors rarely have more than 128 entries.
     var excessEntryCount: Int { max(0, entryCount - 128) }
 }
 
@@ -16,7 +16,8 @@ extension [TopicName: Cursor] {
 }
 
 extension TopicRead {
-    /// How many entries of a history request's cursor count towards the connection's limit on cursor entries.
+    /// The number of entries in a history request's cursor that are charged to the connection's limit on cursor
+    /// entries.
     var excessEntryCount: Int {
         if case .history(.cursor(let cursor)?, _, _) = mode { cursor.excessEntryCount } else { 0 }
     }
@@ -44,8 +45,8 @@ extension Command.Since {
         }
     }
 
-    /// How many entries count towards the connection's limit on cursor entries. Only topics that match `filter` are
-    /// included.
+    /// The number of cursor entries that are charged to the connection's limit. Only the cursors of topics that match
+    /// `filter` are included.
     func excessEntryCount(in filter: TopicFilter) -> Int {
         if case .start(.cursor(let cursor)) = self { return cursor.excessEntryCount }
         return (cursors ?? [:]).reduce(0) { $0 + (filter.matches($1.key) ? $1.value.excessEntryCount : 0) }

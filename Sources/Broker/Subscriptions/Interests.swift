@@ -8,8 +8,8 @@ package struct Interests {
     /// Announcements that are not confirmed yet.
     private var announcements: [InterestID: Announcement] = [:]
 
-    /// How many subscriptions need the messages that match a filter, and whether the other nodes have confirmed that
-    /// they will forward these messages.
+    /// The state of one topic filter: the number of subscriptions that use it, and whether the other nodes have
+    /// confirmed that they will forward the matching messages.
     private struct Interest {
         var count: Int
         let id: InterestID
@@ -59,7 +59,8 @@ package struct Interests {
     /// Makes a subscription wait for an announcement.
     package mutating func wait(_ task: SubscribeTask.ID, for id: InterestID) { announcements[id]?.waiting.append(task) }
 
-    /// Creates an announcement on which only one subscription waits. It is used when a responder or group member joins.
+    /// Registers a wait for a confirmation, for one subscription only. Returns the id that the confirmation must have.
+    /// This is used when a responder or group member joins.
     package mutating func announce(for task: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let id = InterestID(rawValue: turn.nextNumber())
         announcements[id] = Announcement(filter: nil, waiting: [task])
@@ -74,7 +75,8 @@ package struct Interests {
         return id
     }
 
-    /// Called when a subscription no longer waits. Removes the announcement if it was made only for this subscription.
+    /// Called when a subscription stops waiting for the confirmation `id`. Forgets `id` if it was created only for this
+    /// subscription.
     package mutating func stopWaiting(for id: InterestID, _ turn: inout Turn) {
         guard let announcement = announcements[id], announcement.filter == nil else { return }
         announcements[id] = nil

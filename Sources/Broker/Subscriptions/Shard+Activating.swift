@@ -26,9 +26,9 @@ extension Shard {
     /// - Returns: false if the subscription must go through the normal setup. A subscription that must be refused also
     ///   returns false, because the normal setup sends the refusal.
     func activateAtOnce(_ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn) -> Bool {
-        // A subscription with a grant (extra rights on the topic) needs the normal setup, which stores its task. The
-        // stored task keeps the grant alive. Without it, `deliverThroughHeads` could end an earlier subscription to the
-        // same topic, and the grant would be removed too.
+        // If the subscription has a grant (extra rights on the topic), use the normal setup. Here,
+        // `deliverThroughHeads` could end an earlier subscription to the same topic, which would remove the grant. The
+        // normal setup prevents this, because a grant is kept while a stored task needs it.
         guard task.needsNoSetup, task.channel.grant.isEmpty, let name = task.filter.exact,
             !topicWork.isBusy(with: task.connection)
         else { return false }
@@ -79,7 +79,7 @@ extension Shard {
         let definition = topics[topic].definition
         guard let start = task.start(of: definition) else { return nil }
         if let page = task.resolvedPage(of: definition) { return page }
-        // The topic has no start position yet, because it was created after the log was asked for the start positions.
+        // The log was not asked for a start position in this topic, because the topic did not exist at that time.
         guard case .cursor(let cursor) = start, definition.kind == .stream else { return TopicPage() }
         return TopicPage(cursor: cursor)
     }
@@ -163,7 +163,8 @@ extension Shard {
         }
     }
 
-    /// Reports the gaps at the start position, and continues from there.
+    /// Starts a session's catch-up at the cursor of `page`. If messages are missing at that position, first reports
+    /// them as gaps.
     func continueReading(
         from page: TopicPage, _ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn
     ) {
@@ -176,7 +177,8 @@ extension Shard {
         continueCatchUp(sessionIndex, topic, &turn)
     }
 
-    /// Starts to follow a topic after `cursor`. The session receives everything that this loop delivers from now on.
+    /// Starts to deliver a topic's messages to a session, beginning after `cursor`. The session receives everything
+    /// that this loop delivers from now on.
     func follow(
         _ sessionIndex: SessionIndex, _ topic: TopicIndex, from cursor: Cursor, _ turn: inout Turn
     ) {

@@ -3,7 +3,8 @@ import Model
 // The parts of subscribing that depend on ``ChannelOptions``.
 
 extension Shard {
-    /// The number of counted subscriptions of each topic, across all nodes. Topics without any are left out.
+    /// The number of subscriptions to each topic, across all nodes. Only subscriptions with the option `counted` are
+    /// included. Topics without any are left out.
     package var occupiedTopics: [TopicName: Int] { presence.subscriberCounts }
 
     /// Returns the reason why a member cannot have this identity; nil if it can.

@@ -14,7 +14,8 @@ extension Shard {
     func summary(of startCursor: Cursor, _ topic: TopicIndex, for task: SubscribeTask) -> Cursor {
         var startCursor = startCursor
         let state = topics[topic]
-        // Memory topics get no summary, because different nodes may have received different messages.
+        // In a memory topic, never mark old partitions as completely read, because different nodes may have received
+        // different messages.
         if state.definition.durability == .disk, topics.deliveredThrough >= peers.ended.through {
             complete(&startCursor, state)
         }
@@ -37,7 +38,7 @@ extension Shard {
         }
     }
 
-    /// Whether this loop has delivered all messages that the cursor's summary entries mark as read.
+    /// Whether this loop has delivered all messages of the old partitions that `cursor` marks as completely read.
     ///
     /// If this node is new or was offline, some of those messages may still arrive. They must then be filtered out,
     /// because the client has already seen them.

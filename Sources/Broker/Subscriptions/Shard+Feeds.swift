@@ -15,7 +15,7 @@ extension Shard {
         enter(feed.stage, sessionIndex, topic, &turn)
     }
 
-    /// Changes where a session gets the topic's messages from.
+    /// Changes how a session receives a topic's messages: from the log, or from the live stream.
     func move(
         _ sessionIndex: SessionIndex, _ topic: TopicIndex, to stage: TopicFeed.Stage, _ turn: inout Turn
     ) {
@@ -45,7 +45,7 @@ extension Shard {
         turn.emit(.notify(sessions[sessionIndex].connection, .subscriptionEnded(name, refusal)))
     }
 
-    /// Updates how a session follows a topic after its subscriptions have changed.
+    /// Updates the delivery of a topic's messages to a session after the session's subscriptions have changed.
     func refresh(_ sessionIndex: SessionIndex, _ topic: TopicIndex, _ turn: inout Turn) {
         guard let name = topics[ifKnown: topic]?.name, let feed = sessions[sessionIndex].feeds[topic] else { return }
         let selectors = selectors(sessionIndex, name)

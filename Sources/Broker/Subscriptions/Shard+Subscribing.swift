@@ -11,7 +11,8 @@ extension Shard {
         _ command: Command.Subscribe, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) {
-        // All topic filters of the command share one selector, because there can be thousands of them.
+        // A command can have thousands of topic filters. To save memory, build its message filter (the selector) only
+        // once, and share it.
         let selector = Result { () throws(Refusal) -> Selector in
             command.group == nil ? try Selector(command.conditions, limit: settings.selectorBytes) : .nothing
         }
@@ -23,7 +24,10 @@ extension Shard {
         }
     }
 
-    /// - Parameter entries: how many cursor entries count towards the session's limit until the subscription is live.
+    /// Starts a subscription to one topic filter.
+    ///
+    /// - Parameter entries: the number of entries in the client's `since` cursors that are charged to the session's
+    ///   limit while the subscription is being set up.
     private func subscribe(
         _ filter: TopicFilter, _ wanted: Result<Selector, Refusal>, since: Command.Since?, entries: Int,
         _ command: Command.Subscribe,
@@ -110,7 +114,7 @@ extension Shard {
             let topics = TopicWork.LeftTopics.matching(wildcards[0], after: nil)
             return TopicWork.Leaving(filters: filters, reference: reference, topics: topics)
         }
-        // One pass over the followed topics checks all wildcards.
+        // Put the wildcards in a tree, so that each topic of the session is checked only once against all of them.
         var tree = FilterTree<Void>()
         for filter in wildcards { tree[filter] = () }
         let followed = wildcards.isEmpty ? [] : sessions[sessionIndex].feeds.keys.sorted()
@@ -128,7 +132,7 @@ extension Shard {
         if removed.holdsInterest { subscriptions.releaseInterest(in: filter, &turn) }
     }
 
-    /// Ends the task of a subscription, and refuses the subscription.
+    /// Cancels the setup of a subscription, and sends the refusal to the client.
     func abandon(_ id: SubscribeTask.ID, _ refusal: Refusal, _ turn: inout Turn) {
         guard let task = subscriptions.cancelTask(id, &sessions, &turn) else { return }
         if task.responds, let name = task.filter.exact, let sessionIndex = sessions.index(of: task.connection),
@@ -177,7 +181,8 @@ extension Shard {
                 + "take at most \(limit): unsubscribe from something first")
     }
 
-    /// Returns the reason why the node cannot keep more cursor entries for a connection; nil if it can.
+    /// Checks whether the node can keep this many more cursor entries for a connection. Returns nil if it can, and a
+    /// refusal otherwise.
     func cursorsRefusal(adding entries: Int, _ sessionIndex: SessionIndex) -> Refusal? {
         let count = sessions[sessionIndex].pendingCursorEntries + entries
         guard entries > 0, count > settings.pendingCursorEntriesPerConnection else { return nil }
@@ -280,8 +285,8 @@ extension Shard {
                 + "offset is \(state.delivered[partition]): subscribe without \"since\", or from the beginning")
     }
 
-    /// Advances the topic's delivered offsets past messages that this node will never receive. These messages were
-    /// published to a memory topic before the other nodes began to forward the topic to this node.
+    /// Marks a topic's messages up to `heads` as delivered, although this node will never receive them. The topic is a
+    /// memory topic, and the messages were published before the other nodes began to forward it to this node.
     private func raiseHeads(_ heads: Cursor, _ topic: TopicIndex) {
         let generation = topics[topic].definition.generation
         for (partition, offset) in heads.offsets where partition.generation == generation {

@@ -119,7 +119,8 @@ extension Shard {
             return nil
         }
         subscriptions.removeTask(id, &sessions, &turn)
-        // The subscription is registered now, so that it also includes topics that are created before the reply.
+        // Register the subscription now, so that it also covers topics that are created before the subscribe reply is
+        // sent.
         let before = register(task, sessionIndex, &turn)
         // Scanning the cursors counts towards the work limit. About 16 entries cost as much as one topic.
         topicWork.spend(min(task.entryCount / 16, topicWork.left))
@@ -196,7 +197,8 @@ extension Shard {
         presence.subscribed(task.filter, task.presence, before: before, sessions[sessionIndex].participant, &turn)
     }
 
-    /// Starts to deliver the messages of a topic that were held back until the reply was sent.
+    /// Starts to deliver a topic's messages to a new wildcard subscription. The messages were held back until the
+    /// subscribe reply was sent.
     private func release(
         _ topic: TopicIndex, _ task: SubscribeTask, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {

@@ -9,7 +9,7 @@ package struct SubscribeTask {
     let filter: TopicFilter
     var selector: Selector
     let since: Command.Since?
-    /// How many cursor entries count towards the session's limit until the subscription is live.
+    /// The number of entries in the client's `since` cursors that are charged to the session's limit during the setup.
     let entryCount: Int
     let snapshot: Bool?
     let presence: Command.PresenceOptions
@@ -17,11 +17,11 @@ package struct SubscribeTask {
     let group: Command.GroupOptions?
     let holdsInterest: Bool
     let channel: ChannelOptions
-    /// Whether a majority of the nodes knows the queue group.
+    /// Whether the queue group's record is stored on a majority of the nodes.
     var isGroupRecorded = false
     /// Whether the connection has been announced as a responder or group member. Also true if it needs no announcement.
     var isAnnounced: Bool
-    /// The announcement that must be confirmed first; nil if there is none.
+    /// The confirmation that the subscription is waiting for; nil if there is none.
     var interest: InterestID?
     /// The topics whose start position is still being looked up, with their generations.
     var unresolved: [TopicName: UInt32] = [:]
@@ -53,8 +53,10 @@ package struct SubscribeTask {
         isSnapshot(topic) ? .beginning : start(of: topic.name)
     }
 
-    /// The start position that the client asked for in a topic. If the client sent cursors only for other topics,
-    /// reading starts at the oldest message. With `.recent`, it starts at the given time instead.
+    /// The start position that the client asked for in a topic.
+    ///
+    /// The client may have sent cursors, but none for this topic. The topic then starts at its oldest message, or at
+    /// the given time if `since` is `.recent`.
     func start(of topic: TopicName) -> ReadStart? {
         switch since {
         case nil: nil

@@ -20,7 +20,8 @@ package struct Subscriptions {
 
     // MARK: Live subscriptions
 
-    /// Makes a subscription live. Returns the subscription to the same filter that it replaces.
+    /// Activates a subscription. If the session was already subscribed to the same filter, replaces that subscription
+    /// and returns it.
     mutating func insert(
         _ task: SubscribeTask, of sessionIndex: SessionIndex, _ sessions: inout Sessions, _ topics: Topics,
         _ turn: inout Turn
@@ -92,7 +93,7 @@ package struct Subscriptions {
         _modify { yield &tasks[id] }
     }
 
-    /// Stores the task of a subscription that cannot become live at once.
+    /// Stores the setup state (the task) of a subscription that cannot be activated immediately.
     mutating func insertTask(
         _ task: SubscribeTask, as id: SubscribeTask.ID, of sessionIndex: SessionIndex, _ sessions: inout Sessions
     ) {
@@ -104,7 +105,8 @@ package struct Subscriptions {
         if let interest = task.interest { interests.wait(id, for: interest) }
     }
 
-    /// Removes the task of a subscription that becomes live. Other nodes keep forwarding messages for the subscription.
+    /// Removes a subscription's setup state (its task) when the setup has succeeded. If other nodes forward messages
+    /// for the subscription, they continue to do so.
     @discardableResult
     mutating func removeTask(_ id: SubscribeTask.ID, _ sessions: inout Sessions, _ turn: inout Turn) -> SubscribeTask? {
         guard let task = tasks.removeValue(forKey: id) else { return nil }
@@ -114,7 +116,7 @@ package struct Subscriptions {
             if sessions[sessionIndex].tasks[task.filter]?.isEmpty == true {
                 sessions[sessionIndex].tasks[task.filter] = nil
             }
-            // An empty dictionary keeps its storage, and most sessions never subscribe again.
+            // Replace the empty dictionary to free its memory. Most sessions never subscribe again.
             if sessions[sessionIndex].tasks.isEmpty { sessions[sessionIndex].tasks = [:] }
             sessions[sessionIndex].pendingCursorEntries -= task.entryCount
             sessions[sessions.root(of: sessionIndex)].selectors.release(task.selector)
@@ -131,20 +133,23 @@ package struct Subscriptions {
         return task
     }
 
-    /// Makes a task wait until all nodes have confirmed what this loop has announced so far.
+    /// Makes a subscription's setup wait until all nodes have confirmed this loop's announcements so far, such as that
+    /// of a new responder or group member.
     mutating func awaitAnnouncements(of id: SubscribeTask.ID, _ turn: inout Turn) {
         tasks[id]!.isAnnounced = true
         tasks[id]!.interest = interests.confirmAnnouncements(for: id, &turn)
     }
 
-    /// Makes a task wait for a record. The caller confirms the returned id when the record is durable.
+    /// Makes a subscription's setup wait until its queue group's record is durable. Returns an id, which the caller
+    /// must confirm at that point.
     mutating func awaitRecord(for id: SubscribeTask.ID, _ turn: inout Turn) -> InterestID {
         let announcement = interests.announce(for: id, &turn)
         tasks[id]!.interest = announcement
         return announcement
     }
 
-    /// Ends a task's wait for a confirmation. Returns false if the task has ended or waits for something else.
+    /// Marks a subscription that is being set up as no longer waiting for the confirmation `interest`. Returns false if
+    /// the setup has ended, or is waiting for something else.
     mutating func endWait(of id: SubscribeTask.ID, for interest: InterestID) -> Bool {
         guard tasks[id]?.interest == interest else { return false }
         tasks[id]!.interest = nil
@@ -167,7 +172,7 @@ package struct Subscriptions {
     /// Whether the other nodes have confirmed that they forward the messages that match a filter.
     package func isForwarded(_ filter: TopicFilter) -> Bool { interests.isConfirmed(filter) }
 
-    /// Makes a consumer wait for a confirmation.
+    /// Makes a consumer wait until the other nodes confirm that they forward the messages that it needs.
     mutating func wait(_ consumer: ConsumerID, for id: InterestID) { interests.wait(consumer, for: id) }
 
     /// Returns the tasks and consumers that were waiting for this confirmation.

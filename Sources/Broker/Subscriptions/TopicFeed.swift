@@ -13,19 +13,20 @@ struct TopicFeed {
 
     /// Where the connection gets its messages from.
     enum Stage {
-        /// From the live stream, through the topic's list of receivers.
+        /// The connection gets every new message, through a broadcast to the topic's list of receivers.
         case listed
-        /// From the live stream, but the shard checks each message individually. It skips the messages that the client
-        /// already has: those that the cursor `seen` covers, and those up to the local sequence number `after`.
+        /// The connection gets new messages, but the shard checks each one individually. The shard skips the messages
+        /// that the client already has: those that the cursor `seen` covers, and those up to the local sequence number
+        /// `after`.
         case selective(seen: Cursor, after: UInt64)
-        /// From the log.
+        /// The connection is catching up, and reads the messages from the log.
         indirect case reading(Reading)
     }
 
     /// The state of a connection that is catching up from the log.
     struct Reading {
         var cursor: Cursor
-        /// Messages up to this local sequence number were already read.
+        /// The connection has already read all messages up to this local sequence number.
         var after: UInt64
         /// Messages up to this local sequence number belong to the initial snapshot; 0 if there is none.
         var snapshotThrough: UInt64 = 0
@@ -49,7 +50,7 @@ struct TopicFeed {
     /// Updates the catch-up state. Does nothing if the connection follows the live stream.
     mutating func edit(_ change: (inout Reading) -> Void) {
         guard case .reading(var reading) = stage else { return }
-        // Removes the other reference to the cursor, so that it is changed without a copy.
+        // Clear `stage`, so that the cursor is uniquely referenced and can be changed without a copy.
         stage = .listed
         change(&reading)
         stage = .reading(reading)

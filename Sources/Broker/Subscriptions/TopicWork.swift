@@ -13,9 +13,9 @@ struct TopicWork {
         /// Finds the start positions of a subscription in its topics. For a wildcard, `after` is the last topic that
         /// the job has already processed.
         case start(SubscribeTask.ID, after: TopicName? = nil)
-        /// Makes a subscription live.
+        /// Activates a subscription, so that it starts to receive messages.
         case activate(SubscribeTask.ID)
-        /// Continues to make a wildcard subscription live.
+        /// Continues to activate a wildcard subscription, one matching topic after another.
         case continueActivation
         case unsubscribe([TopicFilter], RequestReference)
         case leave(Leaving)
@@ -30,7 +30,7 @@ struct TopicWork {
         var topics: LeftTopics
     }
 
-    /// Where to find the topics that matched the ended subscriptions.
+    /// How to find the topics that matched the wildcards from which the client has unsubscribed.
     enum LeftTopics {
         /// The topics that match a filter and whose names sort after `after`.
         case matching(TopicFilter, after: TopicName?)
@@ -44,7 +44,7 @@ struct TopicWork {
         var followed: ArraySlice<TopicIndex>
         /// Whether the check also looks for newly readable topics that match the session's wildcards, and follows them.
         var offersTopics = true
-        /// The last topic that was checked for the wildcards.
+        /// The last topic name that was compared with the session's wildcards. The search continues after this name.
         var last: TopicName?
     }
 
@@ -75,14 +75,14 @@ struct TopicWork {
         isScheduled = false
     }
 
-    /// Whether the caller must schedule another round of work.
+    /// Whether the caller must schedule another round of jobs, in a later iteration of the event loop.
     mutating func needsTurn() -> Bool {
         guard !isScheduled, isExhausted || !jobs.isEmpty else { return false }
         isScheduled = true
         return true
     }
 
-    /// Counts processed topics.
+    /// Subtracts `count` topics from the work limit for this iteration of the event loop.
     mutating func spend(_ count: Int) { left -= count }
 
     /// Adds a job to the end of its session's queue.

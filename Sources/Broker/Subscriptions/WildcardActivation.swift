@@ -10,15 +10,16 @@ struct WildcardActivation {
     let task: SubscribeTask
     /// The presence options of the subscription that this one replaces.
     let presenceBefore: Command.PresenceOptions
-    /// The last topic that was checked.
+    /// The last topic name that was compared with the wildcard. The search continues after this name.
     var last: TopicName?
-    /// The gathered topics. They are ordered by name, except for topics that were created in the meantime. Some may
-    /// have been deleted.
+    /// The topics found so far for the wildcard, ordered by name. Topics that were created during the search can be out
+    /// of order. Some topics may have been deleted since they were found.
     private(set) var topics: [TopicIndex] = []
-    /// The gathered topics, excluding those that the session has since stopped following. Empty after the reply was
-    /// sent.
+    /// The topics found so far for the wildcard. A topic is removed if the session stops following it. The set is empty
+    /// once the subscribe reply has been sent.
     private var gathered: Set<TopicIndex> = []
-    /// The number of topics whose held-back messages have been released; nil until the reply is sent.
+    /// How many of the wildcard's topics have started to deliver messages. Delivery starts only after the subscribe
+    /// reply, so the value is nil until then.
     private(set) var released: Int?
 
     init(_ task: SubscribeTask, presenceBefore: Command.PresenceOptions) {
@@ -28,7 +29,7 @@ struct WildcardActivation {
 
     var isGathering: Bool { released == nil }
 
-    /// Adds a topic.
+    /// Adds a topic that matches the wildcard.
     ///
     /// - Returns: false if the topic was added before.
     mutating func gather(_ topic: TopicIndex) -> Bool {
@@ -40,7 +41,7 @@ struct WildcardActivation {
     /// Removes a topic that the session no longer follows. Another topic may get its index.
     mutating func forget(_ topic: TopicIndex) { gathered.remove(topic) }
 
-    /// Removes and returns the topics for the reply.
+    /// Ends the search for topics that match the wildcard. Returns the topics to list in the subscribe reply.
     mutating func endGathering() -> [TopicIndex] {
         var left = gathered
         gathered = []

@@ -1,13 +1,13 @@
 import Model
 
-/// The publishes to tables that are waiting for a row deletion. Before a row is deleted, its last value must be read
-/// from the log, because the delete event includes that value.
+/// Holds back publishes to a table while one of its rows is being deleted. The deletion takes time because the row must
+/// first be read from the log: the delete event includes the row's last value.
 package struct RowDeletions {
     private let readBytes: Int
     /// A table has a queue only while a publish is waiting.
     private var queues: [TopicName: RowDeletionQueue] = [:]
 
-    /// - Parameter readBytes: the maximum size of a row that is read.
+    /// - Parameter readBytes: the maximum number of bytes to read when the last value of a row is looked up.
     package init(readBytes: Int) { self.readBytes = readBytes }
 
     /// Whether publishes to a table are waiting. Later publishes must then wait too.
@@ -42,7 +42,8 @@ package struct RowDeletions {
         queues[table]?.found(found.flatMap { FormerRow($0.record) }, by: id)
         var batch = PublishBatch()
         for (draft, entry) in queues[table]?.removeReady() ?? [] {
-            // A publish that requires durability stays pending until its record is durable.
+            // A publish with `stored` or `replicated` still counts as pending, because its reply must wait for the
+            // disk.
             if !entry.acknowledgement.waits { sessions.completeDeferredReply(of: entry.connection) }
             batch.drafts.append(draft)
             batch.entries.append(entry)

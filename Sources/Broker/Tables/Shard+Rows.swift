@@ -3,14 +3,15 @@ import Model
 /// What a session sees of a new version of a row.
 enum RowVisibility {
     case shown
-    /// The session could read an earlier version, but not this one. It is told that the row was deleted.
+    /// The session was allowed to read an earlier version of the row, but may not read this version. The client is told
+    /// that the row was deleted.
     case ended
     case hidden
 }
 
 extension Shard {
-    /// Converts a publish to a table into a write of one row. The returned `draft` carries the client's rights on the
-    /// table, because the sequencer checks them later.
+    /// Converts a client's publish into a write of one table row. The returned `draft` carries the client's rights on
+    /// the table, because the sequencer checks them later.
     func draftRow(
         _ publish: Command.Publish, _ definition: TopicDefinition, _ principal: Principal
     ) throws(Refusal) -> (message: RowMessage, draft: RowDraft) {
@@ -22,8 +23,8 @@ extension Shard {
         return (message, draft)
     }
 
-    /// What a session sees of a message. Only two kinds of messages can be hidden: table rows, and reports about
-    /// schedules.
+    /// Decides whether a session may see a message. Only two kinds of messages can be hidden: table rows, and reports
+    /// about schedules.
     func visibility(of item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex) -> RowVisibility {
         if message.topic.isSystem, message.topic.text == ScheduleReport.topic {
             return isReportReadable(message, publishedAt: item.record.time, sessionIndex) ? .shown : .hidden
@@ -87,7 +88,7 @@ extension Shard {
         guard definition.kind == .table else {
             return turn.refuse(.notATable(name), connection, reference)
         }
-        // The answer must include everything that this session has written.
+        // Deliver the pending records first, so that the answer includes everything that this session has written.
         deliver(ledger.drainMailbox(), &turn)
         let read = TopicRead(
             topic: name, generation: definition.generation, mode: .row(key, through: topics.deliveredThrough),
@@ -126,7 +127,8 @@ extension Shard {
         if case .shown = visibility(of: item, message, sessionIndex) { true } else { false }
     }
 
-    /// Sequences the publishes that were waiting for the last value of a row.
+    /// Called when the last value of a row has been read for its deletion. Continues with the publishes that were
+    /// waiting for this read.
     func removalRead(_ id: ReadID, _ result: Result<TopicPage, Refusal>, of name: TopicName, _ turn: inout Turn) {
         // The table may have been deleted in the meantime.
         deliver(ledger.drainMailbox(), &turn)

@@ -40,8 +40,9 @@ extension Shard {
             access.refusal(of: .create, on: name, nil, for: principal) == nil,
             access.refusal(of: action, on: name, nil, for: principal) == nil
         else { throw access.refusalOfMissing(name, action, for: principal) }
-        // A client with delegated rights is checked only by its protocol, and can invent any number of topic names.
-        // Such clients may therefore fill only half of the topic limit. The other half is reserved for other clients.
+        // If a client has delegated rights, only its protocol checks what it may do, so the client can create topics
+        // with any names. To leave room for other clients, it may create topics only until half of the topic limit is
+        // reached.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
         let owner = rule?.owner ?? defaults?.owner ?? principal.user
         let limit = settings.topics / (isDelegated ? 2 : 1)
@@ -69,8 +70,8 @@ extension Shard {
         let action = AuditedAction(.deleteTopic, on: name.text)
         guard authorize(action, name, reference, sessionIndex, &turn) != nil else { return }
         let result = ledger.destroyTopic(name)
-        // The topic's dead letters are deleted too. Otherwise, the next owner of a topic with this name could read
-        // them.
+        // Delete the topic's dead letters too. Otherwise, a user who later creates a topic with the same name could
+        // read the old dead letters.
         if case .success = result, let letters = name.deadLetters { _ = ledger.destroyTopic(letters) }
         if case .success = result { deleteRetained(of: name) }
         auditAndAcknowledge(action, result, reference, sessionIndex, &turn) {
@@ -279,7 +280,7 @@ extension Shard {
         return nil
     }
 
-    /// Returns the reason why there is no room for another topic; nil if there is room. Once the cluster has `limit`
+    /// Returns a refusal if the cluster has no room for another topic; otherwise nil. Once the cluster has `limit`
     /// topics, a new topic is allowed only for admins, and for owners who have few topics.
     private func capacityRefusal(limit: Int, owner: String, _ principal: Principal) -> Refusal? {
         guard topics.count >= limit else { return nil }

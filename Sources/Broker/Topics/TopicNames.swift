@@ -16,7 +16,7 @@ struct TopicNames {
         guard pieces[piece].count > Self.pieceLimit else { return }
         let half = pieces[piece].count / 2
         pieces.insert(Array(pieces[piece][half...]), at: piece + 1)
-        // Copy the first half too, to free its spare capacity.
+        // Copy the first half into a new array too. Shrinking the old array would keep its unused memory.
         pieces[piece] = Array(pieces[piece][..<half])
     }
 

@@ -87,7 +87,8 @@ extension TopicState {
         set { editedAudience.listedCount = newValue }
     }
 
-    /// The live receivers for which the shard checks each message.
+    /// The live subscribers that may not get every message, for example because they have filters. The shard checks
+    /// each message for each of them.
     var selective: ConnectionList {
         get { audience?.value.selective ?? ConnectionList() }
         _modify { yield &editedAudience.selective }

@@ -42,7 +42,7 @@ package struct Topics {
 
     subscript(name: TopicName) -> TopicState? { indexes[name].flatMap { states[$0.rawValue] } }
 
-    /// How many connections follow each topic; topics that nobody follows are left out.
+    /// The number of subscribed connections for each topic. Topics without subscribers are left out.
     package var followerCounts: [TopicName: UInt64] {
         Dictionary(uniqueKeysWithValues: followed.lazy.map { (self[$0].name, UInt64(self[$0].followerCount)) })
     }
@@ -100,9 +100,9 @@ package struct Topics {
 
     // MARK: Receivers
 
-    /// Registers a live receiver that gets every message.
+    /// Registers a subscriber that has no filters and gets every new message of the topic.
     ///
-    /// - Returns: the topic's list of these receivers.
+    /// - Returns: the id of the topic's list of such subscribers.
     package mutating func addToList(of topic: TopicIndex) -> ListID {
         self[topic].listedCount += 1
         if let list = self[topic].list { return list }
