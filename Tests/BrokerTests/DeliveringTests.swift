@@ -143,6 +143,30 @@ struct DeliveringTests {
         #expect(bench.shard.counters[.delivered] == 100)
     }
 
+    @Test(
+        "to a congested connection comes from the log if the buffers of all topics together are too large",
+        arguments: [(1_000_000, false), (1_000, true)])
+    func bufferLimit(limit: Int, needsLog: Bool) {
+        var settings = ShardSettings()
+        settings.totalRecentBytes = limit
+        let bench = Bench(settings: settings)
+        let client = bench.open(0)
+        let names = (0..<10).map { "t/\($0)" }
+        for name in names {
+            bench.create(name)
+            bench.send(.follow(name), from: client)
+        }
+        bench.settle()
+        bench.congest(client)
+        for name in names { bench.publish(name, "1") }
+        bench.deliver()
+        _ = bench.lines(client)
+        bench.drain(client)
+        #expect(bench.reads.isEmpty != needsLog)
+        bench.settle()
+        #expect(bench.lines(client).sorted() == names.map { "event \($0) A:1 1" })
+    }
+
     @Test("to a congested connection comes from the log, in pages, and joins the list again when level")
     func congested() {
         var settings = ShardSettings()

@@ -94,6 +94,7 @@ private struct Interleaving {
         var settings = ShardSettings()
         settings.pageMessages = Int.random(in: 1...4, using: &random)
         settings.recentMessages = Int.random(in: 1...6, using: &random)
+        settings.totalRecentBytes = Int.random(in: 200...4_000, using: &random)
         settings.catchUpsPerConnection = Int.random(in: 1...3, using: &random)
         settings.topicsPerTurn = Int.random(in: 1...4, using: &random)
         bench = Bench(settings: settings)

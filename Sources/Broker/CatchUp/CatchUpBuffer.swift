@@ -41,6 +41,18 @@ package struct CatchUpBuffer {
         }
     }
 
+    /// The approximate memory use in bytes.
+    var size: Int { bytes + messages.count * Self.bytesPerMessage }
+
+    /// The approximate memory use of a message without its payload.
+    private static let bytesPerMessage = 256
+
+    /// Drops all messages. The readers then get them from the log instead.
+    mutating func removeAll() {
+        floor = messages.last?.sequence ?? floor
+        (messages, bytes) = ([], 0)
+    }
+
     /// Returns the messages after a local sequence number; nil if some of them were dropped.
     package func after(_ sequence: UInt64) -> Deque<Sequenced>.SubSequence? {
         sequence >= floor ? messages.drop { $0.sequence <= sequence } : nil

@@ -51,7 +51,7 @@ extension Shard {
         }
         topics[topic].delivered.advance(partition, to: message.offset)
         topics[topic].lastSequence = item.sequence
-        topics[topic].appendToRecent(item, within: settings)
+        topics.appendToRecent(item, of: topic, within: settings)
         if !groups.isEmpty || topics[topic].holdsGroups { groups.offer(item, message, &topics, &turn) }
         if topics[topic].holdsConsumers { directory?.merge(item, &turn) }
         if consumers.hasFilters { offerToConsumers(item, message, topic, &turn) }

@@ -33,6 +33,9 @@ package struct ShardSettings: Sendable {
     /// The maximum total payload size of the messages that are kept for catching up (see ``recentMessages``), in bytes;
     /// default 256 KiB.
     package var recentBytes = 262_144
+    /// The maximum size of the messages that one event loop keeps for catching up, for all topics together, in bytes;
+    /// default 32 MiB. At the limit, the loop drops them all, and subscribers read them from the log.
+    package var totalRecentBytes = 32 << 20
     /// The maximum number of messages in a reply to a history request; default 1,000.
     package var historyMessages = 1_000
     /// The approximate maximum size of the payloads in a history reply, in bytes; default 1 MiB.

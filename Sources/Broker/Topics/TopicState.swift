@@ -112,9 +112,17 @@ extension TopicState {
 
     mutating func removeReader() { editedAudience.recent.removeReader() }
 
-    mutating func appendToRecent(_ item: Sequenced, within settings: ShardSettings) {
-        if audience?.value.recent.hasReaders == true { editedAudience.recent.append(item, within: settings) }
+    /// Whether a session, a consumer or a queue group reads the topic from the log.
+    var hasReaders: Bool { audience?.value.recent.hasReaders == true }
+
+    /// Adds a message to the catch-up buffer. Returns by how many bytes the buffer has grown or shrunk.
+    mutating func appendToRecent(_ item: Sequenced, within settings: ShardSettings) -> Int {
+        let before = editedAudience.recent.size
+        editedAudience.recent.append(item, within: settings)
+        return editedAudience.recent.size - before
     }
+
+    mutating func dropRecent() { if hasReaders { editedAudience.recent.removeAll() } }
 
     /// All sessions that follow the topic, no matter how they get its messages.
     private var followers: Set<SessionIndex> { audience?.value.followers ?? [] }

@@ -17,6 +17,10 @@ package struct Topics {
     private(set) var countsOfOwners: [String: Int] = [:]
     /// The topics that have at least one follower.
     private var followed: Set<TopicIndex> = []
+    /// The topics whose catch-up buffers may hold messages.
+    private var buffered: Set<TopicIndex> = []
+    /// An upper bound for the total size of the catch-up buffers, in bytes. It does not shrink when a reader leaves.
+    private var bufferedBytes = 0
     private var freeIndexes: [TopicIndex] = []
     private var freeLists: [ListID] = []
     private var listCount: UInt32 = 0
@@ -128,6 +132,19 @@ package struct Topics {
     package mutating func addReader(of topic: TopicIndex) { self[topic].addReader(after: deliveredThrough) }
 
     package mutating func removeReader(of topic: TopicIndex) { self[topic].removeReader() }
+
+    /// Keeps a message for the topic's readers, if there are any.
+    ///
+    /// If all buffers together exceed their limit, they are all emptied. The buffers of busy topics refill at once, so
+    /// a reader that has stopped cannot keep the others from catching up.
+    mutating func appendToRecent(_ item: Sequenced, of topic: TopicIndex, within settings: ShardSettings) {
+        guard self[topic].hasReaders else { return }
+        bufferedBytes += self[topic].appendToRecent(item, within: settings)
+        buffered.insert(topic)
+        guard bufferedBytes > settings.totalRecentBytes else { return }
+        for each in buffered { states[each.rawValue]?.dropRecent() }
+        (buffered, bufferedBytes) = ([], 0)
+    }
 
     /// Returns the topic definition whose permissions decide who may read a topic.
     ///
