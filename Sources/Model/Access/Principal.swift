@@ -12,9 +12,9 @@ package struct Principal: Equatable, Sendable {
     /// Rights on individual topics, for example from a signed subscription. The user has these rights even if the roles
     /// or the `topics` claim do not give them. The topic's permission mask must still allow the action.
     package var grants: [TopicName: TopicRights] = [:]
-    /// Rights on every stream whose permission mask gives them to guests. They are for protocols that have their own
-    /// access rules and check each command themselves. The rights do not apply to system topics, tables or requests to
-    /// responders.
+    /// Additional rights for protocols that have their own access rules and check each command themselves. The
+    /// principal has these rights on every stream, as far as the stream's permission mask gives them to guests. They do
+    /// not apply to system topics, tables or requests to responders.
     package var delegatedRights: TopicRights = []
 
     package init(

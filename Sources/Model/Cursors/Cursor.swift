@@ -8,11 +8,12 @@
 package struct Cursor: Equatable, Sendable {
     /// The last offset seen in each partition; never 0.
     package private(set) var offsets: [Partition: UInt64]
-    /// The summary entries: one epoch for each node and topic generation. The reader has seen all messages that the
-    /// node wrote in that epoch and in earlier epochs.
+    /// The summary entries, which keep the cursor small after many restarts. Each entry names an epoch (one run of a
+    /// node's process). The reader has seen all messages that the node wrote in that epoch and in earlier epochs.
     private var completeRuns: [Lineage: Epoch] = [:]
 
-    /// Identifies all partitions that one node has written in one generation of the topic.
+    /// Identifies all partitions that one node has written to a topic, across its restarts. A topic that was deleted
+    /// and created again (a new generation) has new lineages.
     private struct Lineage: Hashable {
         let node: NodeID
         let generation: UInt32
@@ -72,7 +73,8 @@ package struct Cursor: Equatable, Sendable {
     }
 }
 
-// Summary entries. Each marks all partitions of a node, up to some epoch, as completely read.
+// Support for summary entries. A summary entry is one cursor entry that replaces many: it marks all partitions that a
+// node wrote up to a given restart as completely read.
 extension Cursor {
     /// Marks a partition as completely read, together with the partitions that the same node wrote in earlier epochs.
     package mutating func complete(through partition: Partition) {
@@ -95,11 +97,12 @@ extension Cursor {
         }
     }
 
-    /// Whether the cursor lists a partition individually although a summary entry already marks it as completely read.
-    /// Older clients send such cursors.
+    /// Whether the cursor has an unnecessary entry: an offset for a partition that a summary entry already marks as
+    /// completely read. Older clients send such cursors.
     package var isRedundant: Bool { !completeRuns.isEmpty && offsets.keys.contains { isComplete($0) } }
 
-    /// An equivalent cursor that omits the partitions that a summary entry already marks as completely read.
+    /// The same cursor without unnecessary entries. A partition needs no entry of its own if a summary entry already
+    /// marks it as completely read.
     package var reduced: Cursor {
         guard isRedundant else { return self }
         var reduced = self

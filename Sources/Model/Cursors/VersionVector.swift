@@ -1,9 +1,10 @@
 /// Tracks which records a node has, as the last position in each journal. A journal is the numbered sequence of records
 /// that one writer (``Origin``) has written in one hash bucket of topics (``Slot``).
 package struct VersionVector: Equatable, Sendable {
-    /// Every origin, sorted. Each record needs several lookups, and a binary search is much faster than hashing.
+    /// All writers whose records the vector tracks, sorted. A sorted array is used because each record needs several
+    /// lookups, and a binary search is much faster than hashing.
     package private(set) var origins: [Origin] = []
-    /// The positions of each origin in ``origins``, indexed by slot.
+    /// For each writer in ``origins``, the last positions in its journals, indexed by ``Slot``.
     private var positions: [[UInt64]] = []
 
     package init() {}
@@ -24,7 +25,8 @@ package struct VersionVector: Equatable, Sendable {
         if positions[index][Int(slot.index)] < position { positions[index][Int(slot.index)] = position }
     }
 
-    /// Raises the positions of an origin's journals. `positions` is indexed by slot.
+    /// Advances the positions in all journals (numbered sequences of records) of one writer. `positions` is indexed by
+    /// ``Slot``.
     private mutating func advance(_ origin: Origin, to positions: [UInt64]) {
         for (index, position) in positions.enumerated() { advance(origin, Slot(index: UInt8(index))!, to: position) }
     }
@@ -53,13 +55,14 @@ package struct VersionVector: Equatable, Sendable {
         positions.remove(at: index)
     }
 
-    /// The positions of an origin's journals, indexed by slot; empty for an unknown origin.
+    /// Returns the last position in each journal (numbered sequence of records) that one writer has written. The array
+    /// is indexed by ``Slot``, and is empty if the writer is unknown.
     package func positions(of origin: Origin) -> [UInt64] {
         let (index, isKnown) = search(origin)
         return isKnown ? positions[index] : []
     }
 
-    /// Every journal that has records, sorted by origin and slot.
+    /// The last position of every journal (numbered sequence of records) that is not empty, sorted by origin and slot.
     package var entries: [(origin: Origin, slot: Slot, position: UInt64)] {
         var entries: [(origin: Origin, slot: Slot, position: UInt64)] = []
         for (origin, positions) in journals {
@@ -70,8 +73,8 @@ package struct VersionVector: Equatable, Sendable {
         return entries
     }
 
-    /// Returns one 64-bit hash for each slot, computed from the positions in that slot. Only the origins for which
-    /// `includes` returns true are hashed. Equal vectors have equal hashes.
+    /// Returns hashes with which two vectors can be compared, one for each slot (hash bucket of topics). Equal vectors
+    /// have equal hashes. The hashes cover only the origins for which `includes` returns true.
     package func digest(where includes: (Origin) -> Bool) -> [UInt64] {
         var hashes = [UInt64](repeating: 0, count: Slot.count)
         for (origin, positions) in journals where includes(origin) {
@@ -93,8 +96,8 @@ package struct VersionVector: Equatable, Sendable {
         }
     }
 
-    /// Splits the vector into parts of about `limit` encoded bytes. No origin is in two parts. An empty vector gives
-    /// one empty part. The newest epochs of `node` come first.
+    /// Splits the vector into parts whose encoded size is about `limit` bytes. Each origin is in exactly one part. The
+    /// origins of `node` come first, from newest to oldest. An empty vector gives one empty part.
     package func parts(of limit: Int, startingWith node: NodeID) -> [VersionVector] {
         guard origins.count > limit / Self.maximumOriginBytes else { return [self] }
         let first = origins.filter { $0.node == node }.reversed() + origins.filter { $0.node != node }

@@ -46,8 +46,8 @@ package struct Origin: Hashable, Comparable, Sendable, CustomStringConvertible {
     }
 }
 
-/// A hash bucket for replication: `hash(topic) mod 64`. A topic's slot never changes. The `system` slot holds all
-/// records that are not messages.
+/// One of the 64 hash buckets into which topics are divided for replication: `hash(topic) mod 64`. A topic's slot never
+/// changes. An additional slot, `system`, holds all records that are not messages.
 package struct Slot: Hashable, Comparable, Sendable, CustomStringConvertible {
     /// 0 … 63 for topics, 64 for the system slot.
     package let index: UInt8

@@ -38,7 +38,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The first version in which the deletion of a row contains the row's last value.
     package static let formerRows: UInt8 = 5
 
-    /// The first version in which one cursor entry can cover several runs of a node.
+    /// The first version in which one cursor entry can cover a node's messages across several restarts.
     package static let completeRuns: UInt8 = 6
     /// The first version in which a registry may forget the names of deleted topics.
     package static let purges: UInt8 = 7

@@ -19,7 +19,7 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
     package let kind: Kind
     package let topic: TopicName
 
-    /// What a connection announces.
+    /// The ways in which a connection can be present in a topic.
     package enum Kind: UInt8, Sendable, CaseIterable {
         /// The connection is present in the topic.
         case member = 0
@@ -33,11 +33,11 @@ package struct PresenceScope: Hashable, Comparable, Sendable {
         /// The entry holds one event loop's subscriber count for the topic. The key names the loop instead of a
         /// connection.
         case subscribers = 4
-        /// The connection has a durable consumer that is a member of a consumer group. The entry's state is internal
-        /// data for the nodes.
+        /// The connection's durable consumer (stored session) belongs to a consumer group. The entry's state is
+        /// internal data for the nodes.
         case sharingConsumer = 20
 
-        /// The lowest protocol version that supports this kind.
+        /// The lowest version of the protocol between nodes that supports this kind of presence.
         package var needs: UInt8 {
             switch self {
             case .member, .typing: WireVersions.presence
@@ -79,7 +79,7 @@ package struct PresenceEntry: Equatable, Sendable {
         self.init(user: "", since: since, state: state)
     }
 
-    /// The number of subscriptions in an entry of the kind ``PresenceScope/Kind/subscribers``.
+    /// The subscription count that this entry holds. Valid only for the kind ``PresenceScope/Kind/subscribers``.
     package var subscribers: Int { state.prefix(4).reduce(0) { $0 << 8 | Int($1) } }
 }
 

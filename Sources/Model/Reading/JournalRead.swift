@@ -3,11 +3,12 @@ package struct JournalRead: Sendable {
     package let origin: Origin
     /// The local sequence number to start at; 1 reads everything.
     package let from: UInt64
-    /// The last position that the peer has in each of the origin's journals, indexed by slot.
+    /// How far the peer has already got: its last position in each of the writer's journals (numbered sequences of
+    /// records). The array is indexed by ``Slot``.
     package let after: [UInt64]
     /// The approximate limit for the bytes of records in one answer. The first record is returned even if it is larger.
     package let byteLimit: Int
-    /// If set, only this range of positions is read. If nil, all records that follow the positions in `after` are read.
+    /// The only range of records to read. If it is nil, the read returns all records after the positions in `after`.
     package let run: AbsentRange?
 
     package init(origin: Origin, from: UInt64, after: [UInt64], byteLimit: Int) {
@@ -19,7 +20,7 @@ package struct JournalRead: Sendable {
         run = nil
     }
 
-    /// Requests the records in a range that a peer has lost.
+    /// Creates a read for one range of records, which a peer has lost and wants to fetch again.
     package init(_ run: AbsentRange, from: UInt64, byteLimit: Int) {
         origin = run.origin
         self.from = from
@@ -45,8 +46,8 @@ package struct JournalChunk: Sendable {
     package var next: UInt64
     /// Whether the read reached the end of the log.
     package var isAtEnd: Bool
-    /// Whether some registry records (those of the system slot) no longer exist in the log. If so, the peer needs a
-    /// snapshot of the registry before it receives the items.
+    /// Whether the peer needs a snapshot of the cluster's metadata (the registry) before it receives `items`. This is
+    /// the case if some metadata records no longer exist in the log.
     package var needsSnapshot: Bool
     /// Whether the chunk ends early because the next records are damaged and may still be repaired.
     package var isHeldUp: Bool

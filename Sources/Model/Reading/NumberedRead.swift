@@ -33,10 +33,12 @@ package struct NumberedRead: Sendable {
         case cursor(Cursor)
         /// After the message with this number.
         case number(UInt64)
-        /// After the message with a number that this node assigned before a restart.
+        /// After the message with a given number, if this node assigned that number before a restart.
         ///
-        /// The first two values are the number and the epoch in which it was assigned. `current` is the node's id and
-        /// present epoch. `restart` is the last local sequence number before the latest restart.
+        /// - The first value is the number.
+        /// - The second value is the epoch (the run of the node's process) in which the number was assigned.
+        /// - `current` is the node's id and its current epoch.
+        /// - `restart` is the local sequence number of the last record before the latest restart.
         case formerNumber(UInt64, Epoch, current: Origin, restart: UInt64)
         /// After a message that was just published.
         case message(Receipt)
@@ -50,6 +52,7 @@ package struct NumberedRead: Sendable {
 }
 
 extension Cursor {
-    /// The sum of all offsets, except those of summary entries (see ``Cursor``).
+    /// The number of messages up to this cursor, computed as the sum of its offsets. Summary entries (see ``Cursor``)
+    /// are not counted.
     package var messageCount: UInt64 { offsets.values.reduce(0) { $0.addingWithSaturation($1) } }
 }

@@ -1,7 +1,7 @@
 /// A request to read a memory topic's ring buffer, to send its messages to a peer.
 package struct RingRead: Sendable {
     package let memoryPartition: MemoryPartition
-    /// The last offset that the peer has.
+    /// The offset of the last message that the peer already has. The read starts after this offset.
     package let after: UInt64
     /// The approximate size of the answer, in bytes.
     package let byteLimit: Int

@@ -7,18 +7,18 @@ package struct TopicRead: Sendable {
     /// always returned.
     package let messageLimit: Int
     package let byteLimit: Int
-    /// Whether the reader is a queue group. This matters if a message was published more than once. A group always gets
-    /// the copy with the earliest timestamp, even if it has already read another copy.
+    /// Whether the reader is a queue group. If a message was published more than once, a group always gets the copy
+    /// with the earliest timestamp, even if the group has already read another copy.
     package let isForGroup: Bool
     /// Whether the answer may wait a few seconds for damaged records to be repaired.
     package let waitsForRepairs: Bool
-    /// In the mode `following`, the only partition to read; nil to read all partitions.
+    /// The only partition to read; nil to read all partitions. Applies only to the read mode `following`.
     ///
-    /// If a partition is set, the read does not filter out messages that duplicate those of other partitions. A reader
-    /// that has moved from another node needs this to fetch exactly the copy that it delivered on that node.
+    /// If a partition is set, the read also returns messages that are duplicates of messages in other partitions. A
+    /// reader that has moved here from another node needs this, to fetch exactly the copy that it delivered there.
     package let partition: Partition?
-    /// Set this property to get message numbers in ``TopicPage/numbers``. The value is the last offset that the
-    /// reader's event loop has seen in each partition, including old partitions.
+    /// Set this property to request message numbers in ``TopicPage/numbers``. It must list every partition of the
+    /// topic, including old ones, with the last offset that the reader's event loop has seen.
     package var numberedHeads: Cursor?
 
     /// What to read, and in which order.
@@ -82,9 +82,9 @@ package enum ReadStart: Equatable, Sendable {
 package struct Gap: Equatable, Sendable {
     /// Why the messages are missing.
     package enum Reason: String, Sendable {
-        /// They were dropped by retention or have expired.
+        /// The messages have expired, or were dropped by retention.
         case expired
-        /// They were lost: no node has them.
+        /// The messages were lost: no node has them.
         case lost
         /// The memory topic's buffer was full.
         case overrun
@@ -118,11 +118,12 @@ package struct TopicPage: Sendable {
     /// - `resolve`: the cursor to start from.
     /// - `history`: the cursor after the last returned message.
     package var cursor: Cursor
-    /// The local sequence number up to which messages were read. Used in the read mode `following`.
+    /// How far the read has got in this node's log, as a local sequence number. Used in the read mode `following`.
     package var reached: UInt64
     /// Whether there are more matching messages.
     package var more: Bool
-    /// Maps each message's local sequence to its message number, if the read asked for numbers. See ``Bookmark``.
+    /// Maps each message's local sequence number to its number within the topic (see ``Bookmark``). Filled only if the
+    /// read asked for these numbers.
     package var numbers: [UInt64: UInt64] = [:]
     /// The number of the topic's newest message. If the read starts at `.message`, this is the number of that message
     /// instead.

@@ -2,12 +2,13 @@
 package final class Record: Sendable {
     package let origin: Origin
     package let slot: Slot
-    /// The record's number in its journal, from 1. It is 0 for memory topic messages and for records from a snapshot.
+    /// The record's number in its journal (the sequence of records from one writer in one ``Slot``), from 1. It is 0
+    /// for the messages of memory topics and for records from a snapshot.
     package let position: UInt64
     /// The record's timestamp. The timestamps of one origin strictly increase.
     package let time: HybridTime
-    /// How many registry records (those of the `system` journal) the record's origin had written before this record. A
-    /// node must apply those records before it applies this one.
+    /// The number of metadata records, such as topic creations, that the writer had written before this record. A node
+    /// must apply those metadata records first. They are in the writer's `system` journal.
     package let seen: UInt64
     package let body: Body
     /// The message; nil for other records.

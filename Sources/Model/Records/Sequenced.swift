@@ -24,7 +24,7 @@ package struct Sequenced: Sendable {
     /// Whether the message is part of the initial state that a table subscriber receives.
     package var isSnapshot = false
 
-    /// The rarely used fields.
+    /// Holds the fields that few records need, so that ``Sequenced`` itself stays small.
     private final class Effect: Sendable {
         let transition: TopicTransition?
         let replacedReaders: FormerReaders?
@@ -58,10 +58,12 @@ package struct Sequenced: Sendable {
     /// How the record changed a topic's definition; nil if it did not.
     package var transition: TopicTransition? { effect?.transition }
 
-    /// Who could read the row version that this record replaces on this node. If nil, `row.former` is used instead.
+    /// The users who could read the previous version of the row on this node. If the value is nil, `row.former` is used
+    /// instead.
     package var replacedReaders: FormerReaders? { effect?.replacedReaders }
 
-    /// The message's number in its topic on this node; nil unless a client has asked for numbers. See ``Bookmark``.
+    /// The message's number in the order in which this node received the topic's messages. It is set only if a client
+    /// has asked for such numbers. See ``Bookmark``.
     package var number: UInt64? { effect?.number }
 
     /// A copy with a ``number``.
@@ -83,14 +85,16 @@ package struct Draft: Sendable {
     package let timeToLive: Duration?
     package let payload: [UInt8]
     package let metadata: MessageMetadata?
-    /// Whether this node writes the message even if it already has a copy from another origin. The acknowledgement
-    /// level `replicated` needs this, because a node can count replicas only for records that it wrote itself.
+    /// Whether this node writes the message even if it already has a copy from another origin (writing process). The
+    /// acknowledgement level `replicated` needs this, because a node can count replicas only for records that it wrote
+    /// itself.
     package let needsOwnRecord: Bool
     /// Whether the publisher waits for the acknowledgement level `stored` or `replicated`.
     package let isAwaited: Bool
     /// The row data if the topic is a table; nil otherwise.
     package var row: RowDraft?
-    /// Used to recognize duplicates; nil without a message id. Computed here, outside the sequencer's lock.
+    /// The key by which duplicates are recognized; nil if the message has no id. It is computed in advance, so that the
+    /// work is not done while the sequencer's lock is held.
     package private(set) var repeatKey: RepeatKey?
 
     package init(

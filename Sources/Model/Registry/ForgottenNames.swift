@@ -43,8 +43,8 @@ struct ForgottenNames: Equatable, Sendable {
     private var buckets: [[Item]] = Array(repeating: [], count: bucketCount)
     private static let bucketCount = 1_024
     private(set) var count = 0
-    /// The topic names that the registry has not forgotten, by fingerprint. A peer that has forgotten a name sends only
-    /// its fingerprint, and this node then looks up the name here.
+    /// Maps fingerprints (hashes) to the topic names that this node still knows. A peer that has forgotten a name sends
+    /// only the fingerprint, and this node uses the map to find the name.
     private var known: [TopicFingerprint: TopicName] = [:]
 
     /// The last deleted generation of the topic with this fingerprint; 0 if its name is not among the forgotten names.

@@ -57,8 +57,8 @@ package struct Registry: Equatable, Sendable {
         transition(of: entry.name) { $0.merge(entry) }
     }
 
-    /// If the registry has an equal definition, replaces it with this instance. Sharing one instance between registries
-    /// saves memory.
+    /// Saves memory by sharing one definition object between registries: if this registry has an equal definition, it
+    /// keeps `definition` and releases its own copy.
     package mutating func share(_ definition: TopicDefinition) { entries[definition.name]?.share(definition) }
 
     package mutating func merge(_ member: MemberRecord, stamp: Stamp) {
@@ -135,7 +135,8 @@ package struct Registry: Equatable, Sendable {
         return before == after ? nil : TopicTransition(name: name, before: before, after: after)
     }
 
-    /// Keeps the topic counts up to date. Counting on demand would block all publishes for too long.
+    /// Updates the topic counts after an entry was added or removed. The counts are stored, because counting all topics
+    /// on demand would block publishes for too long.
     private mutating func count(_ entry: TopicEntry, _ change: Int) {
         if entry.isDeleted { deletedCount += change }
         guard entry.live != nil else { return }
@@ -144,9 +145,9 @@ package struct Registry: Equatable, Sendable {
     }
 }
 
-// The names of deleted topics.
+// The methods that forget (purge) the names of deleted topics.
 extension Registry {
-    /// Whether this registry forgets the names of deleted topics.
+    /// Whether a purge has been started. After that, the registry forgets the names of deleted topics.
     package var isPurged: Bool { forgotten != nil }
 
     /// The number of deleted topics whose names are forgotten.
@@ -176,7 +177,7 @@ extension Registry {
         return transition(of: name) { $0.end(generation) }
     }
 
-    /// Whether merging this purge record would change nothing.
+    /// Whether the registry already contains the information in this purge record.
     package func knows(_ purge: PurgeRecord) -> Bool {
         guard let forgotten else { return false }
         guard case .forgotten(let fingerprint, let generation) = purge else { return true }
@@ -220,8 +221,8 @@ package struct TopicTransition: Equatable, Sendable {
     package let name: TopicName
     package let before: TopicDefinition?
     package let after: TopicDefinition?
-    /// The offsets at which a newly created topic starts. Usually empty. It has entries only if some of the topic's
-    /// messages reached this node before the record that creates the topic.
+    /// The offsets at which a newly created topic starts. Usually empty. The cursor has entries only if some of the
+    /// topic's messages reached this node before the topic's creation did.
     package let heads: Cursor
 
     package init(name: TopicName, before: TopicDefinition?, after: TopicDefinition?, heads: Cursor = Cursor()) {

@@ -84,8 +84,8 @@ package struct TopicEntry: Equatable, Sendable {
     /// Whether all known generations are deleted.
     var isDeleted: Bool { live == nil && generations.isEmpty }
 
-    /// The changes that recreate this entry, with their original stamps. A deletion gets a placeholder stamp instead. A
-    /// snapshot of the registry contains these changes.
+    /// The changes from which another node can rebuild this entry. They are part of a snapshot of the registry. Each
+    /// change has its original stamp (time and origin), except that a deletion has a placeholder stamp.
     package var snapshotChanges: [(change: TopicChange, stamp: Stamp)] {
         var changes: [(change: TopicChange, stamp: Stamp)] = []
         if ended > 0 {
@@ -143,7 +143,8 @@ package struct TopicEntry: Equatable, Sendable {
         for generation in other.generations { merge(generation) }
     }
 
-    /// Replaces the current definition with another instance, if the two are equal.
+    /// Saves memory by sharing one definition object: if `definition` equals the entry's own definition, the entry
+    /// keeps `definition` and releases its own copy.
     mutating func share(_ definition: TopicDefinition) {
         guard definition == live else { return }
         switch storage {
@@ -167,8 +168,8 @@ package struct TopicEntry: Equatable, Sendable {
         } else {
             merged.insert(other, at: index)
         }
-        // If the change was already known, keep the existing definition object, because other parts of the node share
-        // it.
+        // Rebuild the entry only if something has changed. Otherwise keep the existing definition object, because other
+        // parts of the node share it.
         if merged != generations { self = TopicEntry(name: name, ended: ended, generations: merged) }
     }
 }

@@ -41,7 +41,8 @@ package enum FormerReaders: Equatable, Sendable {
     /// Everybody who may read the table.
     case everybody
 
-    /// Adds the readers of another version; nil means everybody.
+    /// Returns these former readers together with the readers of one more version of the row. Pass nil if everybody
+    /// could read that version.
     package func adding(_ readers: RowReaders?) -> FormerReaders {
         guard let readers else { return .everybody }
         switch self {

@@ -1,14 +1,15 @@
 /// The table data of a message. The message's key identifies the row and the payload is its value. The payload `null`
 /// deletes the row.
 package struct RowVersion: Equatable, Sendable {
-    /// The version's revision. A new row has revision 1. Each write adds 1 to the revision that the publishing node
-    /// knows.
+    /// The row's revision number. A new row has revision 1. Each write sets it to the highest revision that the
+    /// publishing node knows, plus 1.
     ///
-    /// A duplicate of a message from another origin has revision 0, so that it never replaces the original.
+    /// If a write is a duplicate of one that another origin (writing process) has already stored, its revision is 0.
+    /// The duplicate therefore never replaces the original.
     package let revision: UInt64
     /// Who may read the row; nil for everybody who may read the table.
     package let readers: RowReaders?
-    /// Who could read an earlier version.
+    /// The users and groups who could read an earlier version of the row.
     package let former: FormerReaders
 
     package init(revision: UInt64, readers: RowReaders? = nil, former: FormerReaders = .nobody) {
@@ -94,8 +95,8 @@ package struct RowDraft: Sendable {
     package let readers: Readers
     /// The rights to create, update and delete rows, from the table's permission mask.
     package let rights: PermissionMask.Rights
-    /// The publisher. A publisher may change only the rows that it can read. If this is nil, for example for an admin,
-    /// that check is skipped.
+    /// The publisher, who may change only the rows that they can read. If the value is nil, as it is for an admin, read
+    /// access is not checked.
     package let writer: Principal?
     /// For a deletion: the row's current value. Subscribers receive it with the deletion.
     package var former: FormerRow?
@@ -109,7 +110,7 @@ package struct RowDraft: Sendable {
 }
 
 extension RowEvent {
-    /// The permission that this event requires.
+    /// The permission that a publisher needs to make this change to a row.
     package var right: PermissionMask.Rights {
         switch self {
         case .create: .create

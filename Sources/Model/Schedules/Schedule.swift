@@ -33,8 +33,8 @@ package struct Schedule: Equatable, Sendable {
     /// The maximum number of schedule ids in use: per cluster, and per non-admin user. After a schedule is removed, its
     /// id still counts for 30 days (``idMemory``).
     package static let (idLimit, userIDLimit) = (100_000, 10_000)
-    /// How long a removed schedule counts towards the id limits: 30 days. Even after that time, its id cannot be used
-    /// again.
+    /// How long the id of a removed schedule still counts towards the limits on the number of ids: 30 days. The id
+    /// itself can never be used again.
     package static let idMemory: Duration = .seconds(30 * 86_400)
     /// The limits for schedules.
     package enum Limit: Equatable, Sendable {
@@ -104,7 +104,8 @@ package enum ScheduleChange: Equatable, Sendable {
 package struct ScheduleEntry: Equatable, Sendable {
     /// The schedule; nil if it was removed.
     package private(set) var schedule: Schedule?
-    /// The stamp of the creation, or of the earliest removal.
+    /// The time and origin of the record that created the schedule. For a removed schedule, those of the earliest
+    /// record that removed it.
     package private(set) var stamp: Stamp
     /// The schedule's creator, kept even after removal. nil if this node has received only the removal.
     package private(set) var user: String?
@@ -115,12 +116,13 @@ package struct ScheduleEntry: Equatable, Sendable {
         user = schedule?.creator.user
     }
 
-    /// Ignores `user`, because a node that has received only the removal does not know the creator.
+    /// Compares the entries without `user`. A node that has received only the schedule's removal does not know the user
+    /// who created the schedule.
     package static func == (left: ScheduleEntry, right: ScheduleEntry) -> Bool {
         (left.schedule, left.stamp) == (right.schedule, right.stamp)
     }
 
-    /// Merges a change with the same id. Returns whether it changed anything.
+    /// Merges a creation or removal of this schedule into the entry. Returns whether the entry has changed.
     package mutating func merge(_ change: ScheduleChange, stamp other: Stamp) -> Bool {
         let isNews =
             switch (change, schedule) {
@@ -135,6 +137,6 @@ package struct ScheduleEntry: Equatable, Sendable {
         return isNews
     }
 
-    /// The change that recreates this entry.
+    /// The change from which a node can rebuild this entry: the schedule's creation or its removal.
     package func snapshotChange(id: String) -> ScheduleChange { schedule.map { .created($0) } ?? .removed(id: id) }
 }

@@ -86,7 +86,8 @@ extension Schedule {
 }
 
 extension Principal {
-    /// Encodes everything except the expiry, the grants, the delegated rights and the `consume` filters.
+    /// Encodes the principal for storage in a schedule. Omits the expiry, the grants, the delegated rights and the
+    /// `consume` filters.
     fileprivate func encode(into writer: inout ByteWriter) {
         writer.string(user)
         for names in [groups, roles] {

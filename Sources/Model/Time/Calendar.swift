@@ -11,7 +11,7 @@ package struct Calendar: Sendable {
     package static let adoptionDelay: Duration = .seconds(600)
 
     private let adoptionDelay: Duration
-    /// The calendar's time minus the monotonic clock, in milliseconds.
+    /// The difference between the calendar's time and the monotonic clock, in milliseconds.
     private var offset: Int64
     private var jump: Jump?
 
@@ -29,8 +29,8 @@ package struct Calendar: Sendable {
         offset = Self.offset(of: system, at: steady)
     }
 
-    /// How many milliseconds the system's clock is ahead of the calendar. The value is 0 unless the system's clock has
-    /// jumped and the calendar has not accepted the jump yet.
+    /// How many milliseconds the system's clock is ahead of the calendar. Normally 0. The two differ only after the
+    /// system's clock has jumped, until the calendar accepts the jump.
     package var deviation: Int64 { jump.map { $0.offset.subtractingWithSaturation(offset) } ?? 0 }
 
     /// Returns the current time.

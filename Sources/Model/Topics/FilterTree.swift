@@ -57,8 +57,8 @@ package struct FilterTree<Value> {
 
     /// The filters that start with the same levels.
     fileprivate struct Node {
-        /// The filters that end at this tree node. A leaf also holds longer filters. When a leaf has more than
-        /// `bucketSize` filters, the longer filters move to child nodes.
+        /// The filters that end at this tree node. A leaf also holds the filters that have further levels. When a leaf
+        /// has more than `bucketSize` filters, those with further levels move to child nodes.
         var filters: [TopicFilter: Value] = [:]
         var children: [Substring: Node] = [:]
 
