@@ -42,9 +42,9 @@ package protocol Dialect: AnyObject {
 
     /// Whether this protocol handler keeps its own list of the client's subscriptions. Default false.
     ///
-    /// If true, notices about lost messages and ended subscriptions reach the handler at once. They do not wait behind
-    /// the events that are queued for a slow client. A late notice could arrive after the client has subscribed again,
-    /// and the handler would apply it to the wrong subscription.
+    /// If true, notices about lost messages and ended subscriptions reach the handler at once, ahead of any events that
+    /// are queued for a slow client. Otherwise such a notice could arrive after the client has subscribed again, and
+    /// the handler would apply it to the new subscription.
     var tracksSubscriptions: Bool { get }
 
     /// The default rate limit in requests per second, used if the operator configured none. If a client exceeds the

@@ -9,8 +9,8 @@ package struct EventEncoding: Hashable, Sendable {
     /// The client's options that affect the encoding, such as the fields of a GraphQL subscription. Empty if there are
     /// none.
     private let variant: [UInt8]
-    /// The hash is computed once and stored, because the encoding is looked up often: for every branch (an additional
-    /// session on a connection) that a message is delivered to.
+    /// The hash is computed once and stored, because it is needed often. The encoding is looked up each time a message
+    /// is delivered to a branch (an additional session on a connection).
     private let storedHash: Int
     /// Whether events are sent as binary WebSocket messages instead of text messages.
     package let isBinary: Bool
@@ -27,8 +27,8 @@ package struct EventEncoding: Hashable, Sendable {
         self.encode = encode
     }
 
-    /// The encoding for connections that receive no events in their main session. They have no subscriptions, or they
-    /// subscribe only in branches (additional sessions).
+    /// A placeholder for connections whose main session receives no events. Such a connection either has no
+    /// subscriptions, or keeps each subscription in an additional session (a branch).
     package static let none = EventEncoding(id: 0) { _ in [] }
 
     package static func == (left: EventEncoding, right: EventEncoding) -> Bool {
@@ -38,10 +38,10 @@ package struct EventEncoding: Hashable, Sendable {
     package func hash(into hasher: inout Hasher) { hasher.combine(storedHash) }
 }
 
-/// How the events of a branch (an additional session on a connection) are encoded. The body is shared with other
-/// receivers. The branch adds its own bytes before and after the body.
+/// How events are encoded for a branch (an additional session on a connection). An event's body is encoded once for all
+/// receivers. Each branch adds its own bytes before and after the body.
 ///
-/// Branches with equal forms get the same text.
+/// Branches whose `BranchForm` values are equal get the same text.
 package struct BranchForm: Hashable, Sendable {
     package let body: EventEncoding
     /// The bytes before the body.

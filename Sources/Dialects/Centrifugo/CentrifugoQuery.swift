@@ -34,7 +34,7 @@ enum CentrifugoQuery {
         return .numberedHistory(NumberedHistory(channel.topic, from: start, limit: limit, isBackward: isReversed))
     }
 
-    /// The result, as the field of a reply to a client.
+    /// Converts the broker's reply to the field that holds the result in the reply to the client.
     func result(of reply: Reply) throws(CentrifugoError) -> CentrifugoField {
         switch (self, reply) {
         case (.history(_, _, let isReversed), .numbered(let numbered)):
@@ -81,7 +81,8 @@ struct CentrifugoPosition {
     var offset: UInt64
     let epoch: String
 
-    /// Where to continue reading; nil if no Roost node issued the epoch. An empty epoch means the epoch of this node.
+    /// This position as the start of a history read. An empty epoch stands for this node's epoch. The value is nil if
+    /// the epoch does not come from a Roost node.
     var start: NumberedHistory.Start? {
         if epoch.isEmpty { return .local(.number(offset)) }
         guard epoch.utf8.count <= Partition.textLimit, let issuer = Partition(epoch) else { return nil }

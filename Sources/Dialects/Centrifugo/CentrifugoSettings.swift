@@ -10,7 +10,8 @@ package struct CentrifugoSettings: Sendable {
     package var namespaces: [String: CentrifugoNamespace]?
     /// Channels with this prefix need a subscription token.
     package var privatePrefix = "$"
-    /// The topic prefixes of Pusher apps. The permissions of a namespace do not apply to these topics.
+    /// The topic prefixes of Pusher apps. A Centrifugo namespace's permissions do not apply to topics with these
+    /// prefixes.
     package var reservedPrefixes: [String] = []
     /// The prefix of personal channels; nil disables them. Each user is subscribed to the channel whose name is this
     /// prefix followed by the user's name.
@@ -46,7 +47,8 @@ package struct CentrifugoSettings: Sendable {
 /// The options of the channels in one namespace.
 package struct CentrifugoNamespace: Sendable {
     package var options: Set<Option> = []
-    /// How much history is kept; nil for none. If the retention sets no limits, the node's default retention applies.
+    /// How much history is kept; nil to keep no history. A ``Retention`` without any limits means that the node's
+    /// default retention applies.
     package var history: Retention?
     /// Whether recovery delivers only the newest publication (`force_recovery_mode: cache`).
     package var recoversNewestOnly = false

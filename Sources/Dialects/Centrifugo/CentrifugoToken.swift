@@ -13,7 +13,7 @@ struct CentrifugoToken {
     /// The channels to which the server subscribes the client when it connects. Only a connection token has them.
     let subscriptions: [(channel: String, grant: CentrifugoGrant)]
 
-    /// Returns nil if the token is empty, or if the node ignores it.
+    /// Verifies a token. Returns nil if the token is empty, or if the node ignores it.
     static func verify(
         _ text: String, isForSubscription: Bool, by authority: any CentrifugoAuthority, at now: WallTime
     ) throws(Refusal) -> CentrifugoToken? {
@@ -61,7 +61,7 @@ extension CentrifugoGrant {
 }
 
 extension [CentrifugoField] {
-    /// The fields `expires` and `ttl`. Their Protobuf field numbers start at `first`.
+    /// Returns the fields `expires` and `ttl`. In Protobuf, they have the field numbers `first` and `first + 1`.
     static func expiry(_ expiry: WallTime?, at now: WallTime, first: UInt64) -> [CentrifugoField] {
         guard let expiry else { return [] }
         let seconds = UInt32(clamping: ((expiry - now) + .milliseconds(999)).components.seconds)

@@ -7,7 +7,7 @@ package struct GraphQLCall: Sendable {
     private var execution: GraphQLExecution
     private var pending: [GraphQLExecution.PendingCommand] = []
 
-    /// The result of a round.
+    /// The result of ``advance()``: either further commands for the broker, or the finished response.
     package enum Outcome: Sendable {
         /// Run these commands in order, and pass the replies to ``addReplies(_:)``.
         case needs([Command])
@@ -68,7 +68,7 @@ package struct GraphQLCall: Sendable {
         }
     }
 
-    /// Runs the next round.
+    /// Executes as much of the request as the broker's replies so far allow.
     package mutating func advance() -> Outcome {
         switch execution.advance() {
         case .needs(let pending):

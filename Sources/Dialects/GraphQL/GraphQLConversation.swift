@@ -153,7 +153,8 @@ package final class GraphQLConversation: Dialect {
         ]
     }
 
-    /// Runs the next round of a query or mutation. Returns its commands, or the response.
+    /// Continues to execute a query or mutation. Returns either further commands for the broker, or the response for
+    /// the client.
     private func advance(_ id: String) -> [DialectStep] {
         guard let outcome = operations[id]?.advance(), let number = operations[id]?.number else { return [] }
         switch outcome {

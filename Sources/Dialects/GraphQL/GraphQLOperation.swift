@@ -5,11 +5,12 @@ import Model
 /// One operation of a conversation, from `subscribe` to `complete`.
 struct GraphQLOperation {
     let id: String
-    /// The operation's number within the connection. For a subscription, it is also the number of its session (branch).
+    /// The operation's number within the connection. A subscription runs in its own session (a branch), which has the
+    /// same number.
     let number: UInt32
     /// The command that starts a subscription; `nil` for a query or mutation.
     let source: Command?
-    /// Whether the client wants to receive the subscription's cursors.
+    /// Whether the client has asked for notices that report the subscription's cursors.
     let wantsNotices: Bool
     let plan: GraphQLPlan
     private var execution: GraphQLExecution
@@ -59,7 +60,8 @@ struct GraphQLOperation {
 
     // MARK: Queries and mutations
 
-    /// Runs the next round. Commands are identified by their index.
+    /// Executes as much of the operation as the broker's replies so far allow. If more commands are needed, their
+    /// replies are later identified by each command's index in the result.
     mutating func advance() -> GraphQLExecution.Outcome {
         let outcome = execution.advance()
         if case .needs(let pending) = outcome { (self.pending, waiting) = (pending, pending.count) }

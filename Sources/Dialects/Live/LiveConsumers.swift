@@ -83,7 +83,7 @@ enum LiveConsumers {
 
     // MARK: Replies and notices
 
-    /// Writes the data of a successful response into an open object.
+    /// Writes the `data` fields of a successful response. The caller has already opened the JSON object.
     static func write(_ reply: ConsumerReply, to writer: inout JSONWriter) {
         switch reply {
         case .opened(let consumer):

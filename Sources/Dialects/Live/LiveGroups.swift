@@ -50,7 +50,7 @@ enum LiveGroups {
         return writer.bytes
     }
 
-    /// Writes the data of the response to `ack` into an open object.
+    /// Writes the `data` fields of the response to `ack`. The caller has already opened the JSON object.
     static func write(acknowledged number: UInt64, to writer: inout JSONWriter) {
         writer.key("ackId")
         writer.string(String(number, radix: 36))

@@ -91,7 +91,7 @@ enum LiveRequests {
         }
     }
 
-    /// Writes the data of a response into an open object.
+    /// Writes the `data` fields of the response to a request. The caller has already opened the JSON object.
     static func write(_ progress: RequestProgress, to writer: inout JSONWriter) {
         switch progress {
         case .part: break

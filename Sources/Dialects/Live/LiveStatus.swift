@@ -1,7 +1,7 @@
 import Broker
 import JSON
 
-/// Writes the status of a node and its cluster into an open object.
+/// Writes the status of a node and its cluster as fields of a JSON object that the caller has already opened.
 package enum LiveStatus {
     package static func write(_ report: StatusReport, to writer: inout JSONWriter) {
         let figures = report.figures

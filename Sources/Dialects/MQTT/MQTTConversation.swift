@@ -29,8 +29,8 @@ package final class MQTTConversation: Dialect {
     private var keepAlive: MQTTKeepAlive?
     private var connectionName = ""
     private var isReading = true
-    /// Whether the timer currently measures a pause in which other connections are served. Otherwise it measures the
-    /// keep-alive.
+    /// Whether the timer is currently used for a short pause, which lets the event loop serve other connections. If
+    /// false, the timer is used for the keep-alive.
     private var isYielding = false
 
     private enum Stage {
@@ -126,8 +126,8 @@ package final class MQTTConversation: Dialect {
         var turn = MQTTTurn(encoder)
         do throws(MQTTFailure) {
             if case .connecting(let handshake) = stage, handshake.isOpening {
-                // The consumer (the client's stored session) is not open yet, but publishing does not need it. Continue
-                // with a placeholder.
+                // The client's stored session (its consumer) is not open yet. Publishing works without the stored
+                // session, so continue with a placeholder.
                 let unopened = OpenedConsumer(isResumed: false, generation: 0, subscriptions: [], state: [])
                 try accept(handshake, unopened, &turn)
             }

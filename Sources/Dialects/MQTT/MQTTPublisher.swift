@@ -30,11 +30,11 @@ struct MQTTPublisher {
     private var held = Deque<(action: Action, save: UInt64)>()
     private var heldBytes = 0
     private var answers = Deque<Answer>()
-    /// The request number of the first entry in `answers`.
+    /// The number of the broker request that the first entry in `answers` belongs to.
     private var firstNumber: UInt32 = 0
 
-    /// Counts the operations that save the state of the QoS 2 messages. Only one operation runs at a time. If the state
-    /// changes while an operation runs, the next operation saves the change.
+    /// Counts the operations that save the state of the client's QoS 2 messages. Only one operation runs at a time. A
+    /// change that happens during an operation is saved by the next operation.
     private struct Saves {
         var needed: UInt64 = 0
         var started: UInt64 = 0
@@ -139,8 +139,8 @@ struct MQTTPublisher {
         if let saves, saves.needed > saves.started { turn.request(.consumer(.setState(exchanges.stored))) }
     }
 
-    /// Returns the number of the save operation that will include the latest change; 0 if this session does not save
-    /// the state of its QoS 2 messages.
+    /// Returns the number of the save operation that will store the latest change to the QoS 2 state. Returns 0 if this
+    /// session does not save that state.
     private mutating func requireSave() -> UInt64 {
         guard let started = saves?.started else { return 0 }
         saves?.needed = started + 1

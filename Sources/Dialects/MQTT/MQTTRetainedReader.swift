@@ -12,9 +12,10 @@ struct MQTTRetainedReader {
     private var waiting = Deque<(subscription: MQTTSubscriptions.Granted, after: TopicName?)>()
     /// The subscription whose page is being read; nil if no read is running.
     private var current: MQTTSubscriptions.Granted?
-    /// The waiting and current subscriptions that have not been cancelled.
+    /// The subscriptions that still need their retained messages. A cancelled subscription is removed from this set.
     private var wanted: Set<ConsumerSubscription.ID> = []
-    /// How many messages are queued because the client has too many unacknowledged deliveries.
+    /// How many retained messages are waiting in the consumer's queue, because the client has too many unacknowledged
+    /// deliveries.
     private var enqueued = 0
 
     mutating func append(_ subscription: MQTTSubscriptions.Granted, _ turn: inout MQTTTurn) throws(MQTTFailure) {

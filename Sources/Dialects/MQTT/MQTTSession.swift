@@ -99,7 +99,8 @@ struct MQTTSession {
         }
     }
 
-    /// Called each time the connection has finished handling an input.
+    /// Saves the state of the client's QoS 2 messages if it has changed. Called after each input that the connection
+    /// handles.
     mutating func saveIfNeeded(_ turn: inout MQTTTurn) { publisher.saveIfNeeded(&turn) }
 
     /// Releases the consumer (the stored session) without waiting for the socket to close, so that the will is

@@ -3,10 +3,12 @@ import Model
 
 /// Carries out SUBSCRIBE and UNSUBSCRIBE, one packet at a time.
 ///
-/// Messages reach a client in one of two ways. The broker's fan-out encodes a message once for all subscribers. The
-/// client's consumer (its stored session) prepares each delivery separately. QoS 0 subscriptions without options use
-/// the fan-out. Once a client asks for a higher QoS, an option or a shared subscription, that subscription and all
-/// later ones use the consumer.
+/// Messages reach a client in one of two ways:
+///
+/// - Through the broker's fan-out, which encodes a message once for all subscribers. QoS 0 subscriptions without
+///   options use the fan-out.
+/// - Through the client's stored session (its consumer), which prepares each delivery separately. Once a client asks
+///   for a higher QoS, an option or a shared subscription, that subscription and all later ones use the consumer.
 struct MQTTSubscriptions {
     /// A subscription that has just been granted.
     struct Granted {
@@ -16,7 +18,7 @@ struct MQTTSubscriptions {
         let usesFanOut: Bool
     }
 
-    /// A packet that waits for the broker's replies.
+    /// A client's SUBSCRIBE or UNSUBSCRIBE that is waiting for the broker's replies.
     private struct Change {
         let answer: MQTTPacket.Kind
         let id: UInt16
@@ -24,7 +26,8 @@ struct MQTTSubscriptions {
         var codes: [UInt8]
         /// The requested subscriptions, by their position in the packet. Refused ones are removed.
         var granted: [Int: Granted] = [:]
-        /// For each filter that was passed to the consumer, its position in the client's packet.
+        /// The filters that were passed to the client's stored session (its consumer), as positions in the client's
+        /// packet.
         var ofConsumer: [Int] = []
         var unanswered = 0
         var sentence: String?
@@ -126,8 +129,9 @@ struct MQTTSubscriptions {
         _ = finishIfAnswered(&turn)
     }
 
-    /// Moves a subscription from the broker's fan-out to the client's consumer (its stored session). The consumer has
-    /// already subscribed to the same filter, so ending the fan-out subscription loses no message [MQTT-3.8.4-4].
+    /// Moves a subscription to the client's stored session (its consumer). Until now, the subscription got its messages
+    /// directly from the broker's fan-out. The consumer has already subscribed to the same filter, so the move loses no
+    /// message [MQTT-3.8.4-4].
     private mutating func replaceFannedOut(at position: Int, isNewToConsumer: Bool, _ turn: inout MQTTTurn) {
         guard let id = change?.granted[position]?.id else { return }
         let isReplaced = id.group == nil && fannedOut.remove(id.filter) != nil

@@ -1,6 +1,6 @@
 import Broker
 
-/// Collects the packets, requests and other steps that a conversation produces while it handles one input.
+/// Collects the packets, requests and other steps that result from one input to an MQTT connection.
 struct MQTTTurn {
     let encoder: MQTTEncoder
     private var packets: [UInt8] = []

@@ -34,7 +34,7 @@ package final class NewLoomConversation: TranslatingDialect {
             }
         }
 
-        /// The key of the id in messages.
+        /// The name of the JSON field that holds the id of a chat or stream.
         var idKey: StaticString {
             switch self {
             case .chat: "chat_id"

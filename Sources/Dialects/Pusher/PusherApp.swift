@@ -135,8 +135,8 @@ package final class PusherApp: Sendable {
         var defaults = TopicDefaults()
         defaults.owner = Self.owner
         defaults.retention = Retention(seconds: UInt64(PusherCacheSearch.lifetime.components.seconds))
-        // On a system topic, other Roost users (guests) get at most the Peek and Read permissions. The Execute
-        // permission is removed, because it would let even users without a role send requests.
+        // On a system topic, other Roost users (guests) get at most the permissions Peek and Read. They must not get
+        // Execute, because that would allow even users without a role to send requests to the topic.
         let guest = topic.isSystem ? settings.guestRights.intersection([.peek, .read]) : settings.guestRights
         defaults.permission = PermissionMask(guest: guest, owner: .all, group: PermissionMask.standard.group)
         return defaults

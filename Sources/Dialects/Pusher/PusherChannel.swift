@@ -31,7 +31,7 @@ package struct PusherChannel: Equatable, Sendable {
         }
     }
 
-    /// Whether new subscribers get the channel's most recent event.
+    /// Whether this is a cache channel, in which new subscribers get the most recent event.
     package var isCache: Bool { kind != .user && name.dropFirst(kind.prefix.count).hasPrefix("cache-") }
 
     /// Whether subscribers may send events. Clients cannot encrypt, so encrypted channels have no client events.

@@ -12,8 +12,9 @@ struct PusherClient {
     private var pendingSignIn: PusherCredentials.SignIn?
     /// During a sign-in, collects the users on the client's watchlist who are online. It is nil at all other times.
     private var onlineAtSignIn: [String]?
-    /// The webhook events for client events that are being published, in order. Each is reported when the broker
-    /// confirms the publish. The list stays short, because the broker answers in the same iteration of the event loop.
+    /// The webhook events that describe the client events being published, in order. A webhook event is reported once
+    /// the broker has confirmed its publish. The list stays short, because the broker answers in the same iteration of
+    /// the event loop.
     private var unanswered: ArraySlice<PusherWebhookEvent> = []
     /// The rate limit's current one-second window: when it began, and how many client events it has counted.
     private var rate = (start: WallTime(milliseconds: 0), count: 0)

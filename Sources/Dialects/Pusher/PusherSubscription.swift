@@ -26,7 +26,7 @@ struct PusherSubscription {
     /// The state that is needed only during setup; nil once the subscription is confirmed.
     private var setup: Setup? = Setup()
 
-    /// A class, so that confirmed subscriptions stay small.
+    /// The state during setup. It is a class, so that a confirmed subscription needs only a nil pointer for it.
     private final class Setup {
         var stage = Stage.reserving
         var position: Cursor?
@@ -52,7 +52,7 @@ struct PusherSubscription {
 
     var isConfirmed: Bool { setup == nil }
 
-    /// Returns the first command.
+    /// Returns the first command to send to the broker to set up this subscription.
     mutating func start() -> Command {
         guard let setup else { preconditionFailure("the subscription has not started") }
         guard !isRepeated, channel.isCache || identity != nil else { return nextCommand(setup) }
@@ -102,7 +102,8 @@ struct PusherSubscription {
         return .subscribe(subscribe)
     }
 
-    /// A plain subscription to a channel that the client is authorized for. It never creates a topic.
+    /// Returns the basic subscribe command for a channel that the client is authorized for. The command never creates a
+    /// topic.
     static func subscribe(to channel: PusherChannel) -> Command.Subscribe {
         var subscribe = Command.Subscribe(filters: [TopicFilter(channel.topic)])
         subscribe.channel.missingTopic = .wait

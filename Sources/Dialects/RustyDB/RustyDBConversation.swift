@@ -146,7 +146,7 @@ package final class RustyDBConversation: Dialect {
     }
 
     private func querySteps(_ reply: Reply, _ reference: RequestReference) -> [DialectStep] {
-        // A query that was refused before it was registered has no number.
+        // A query gets its number when it is registered. Without a number, the query was refused before that point.
         guard let number = reference.batch else { return [.send(replies.text(reply, to: reference))] }
         let outcome: RustyDBQueries.Outcome
         switch reply {
@@ -216,7 +216,7 @@ package final class RustyDBConversation: Dialect {
         }
     }
 
-    /// Starts the endpoint's implicit subscription once the client is authenticated.
+    /// Starts the subscription that every client of this endpoint gets automatically after it has authenticated.
     private func presubscribe() -> [DialectStep] {
         guard case .figures = presubscription else { return [] }
         let branch: BranchID

@@ -37,7 +37,7 @@ struct RustyDBQueries {
 
     /// What to send after a reply.
     enum Outcome {
-        /// Nothing yet.
+        /// There is nothing to send yet.
         case wait
         /// The payloads of `data` and `error` messages.
         case payloads([(payload: [UInt8], isError: Bool)], id: [UInt8]?)

@@ -59,9 +59,9 @@ package final class RustyDBWatchConversation: Dialect {
             // Read one row to check that the topic is a table. The request fails for a stream.
             var rows = Command.History(topic: topic, since: .beginning, limit: 1)
             rows.rowsOnly = true
-            // Each event needs this connection's own resume token, so the frame that all subscribers share cannot be
-            // used. If a subscription has a condition, the broker passes each message to this object instead of sending
-            // the shared frame. That is why the subscription has a condition on event names.
+            // Normally the broker sends all subscribers the same frame. That does not work here, because each event
+            // needs this connection's own resume token. So the subscription gets a condition on event names: for a
+            // subscription with a condition, the broker passes each message to this object for encoding.
             let events = [RowEvent.create, .update, .delete].map(\.rawValue)
             return [
                 request("watch-table", .history(rows)),

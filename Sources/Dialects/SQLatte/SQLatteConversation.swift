@@ -154,7 +154,7 @@ package final class SQLatteConversation: Dialect {
     private static let unexpectedReply = Refusal.internal("the broker sent an unexpected reply")
 
     private func querySteps(_ reply: Reply, _ reference: RequestReference) -> [DialectStep] {
-        // A query that was refused before it was registered has no number.
+        // A query gets its number when it is registered. Without a number, the query was refused before that point.
         guard let number = reference.batch else {
             guard case .refused(let refusal) = reply else { return [] }
             return [.send(SQLatteReplies.refusal(refusal, to: "query"))]

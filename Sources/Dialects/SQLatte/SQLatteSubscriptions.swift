@@ -12,7 +12,8 @@ struct SQLatteSubscriptions {
     /// The event types, in the order in which the client subscribed to them.
     private(set) var events: [String] = []
     private var lastNumber: UInt32 = 0
-    /// Pending subscription changes: the number of outstanding replies, and the message to send after the last reply.
+    /// The `subscribe` and `unsubscribe` requests that are not answered yet. Each entry holds the number of broker
+    /// replies that are still missing, and the message to send to the client after the last reply.
     private var waiting: [UInt32: (missing: Int, text: [UInt8])] = [:]
     /// The maximum number of pending subscription changes.
     private static let waitingLimit = 100

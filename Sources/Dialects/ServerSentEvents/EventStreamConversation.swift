@@ -85,7 +85,8 @@ package final class EventStreamConversation: StreamDialect, TranslatingDialect {
             for (topic, cursor) in cursors { positions.add(topic, at: cursor) }
             return [id]
         case .refused where isForEverything && reference.method == Self.schedules.text:
-            // A stream of all topics silently skips the topics that the user may not read.
+            // The client asked for all topics, not for this one in particular. So skip the topic without an error if
+            // the user may not read it.
             waiting -= 1
             return []
         case .refused(let refusal):

@@ -23,7 +23,7 @@ struct EventStreamPositions {
     /// starting this long before the time in the id.
     static let margin: Duration = .seconds(60)
     static let formatVersion: UInt8 = 1
-    /// The size limit of an id before base64url encoding, not counting the id's header.
+    /// The size limit of an event id before base64url encoding, in bytes. The id's header is not counted.
     private static let byteLimit = textLimit / 4 * 3 - 24
 
     private var positions: [Position] = []
@@ -42,7 +42,7 @@ struct EventStreamPositions {
     private struct Position {
         let topic: TopicName
         var cursor: Cursor
-        /// The value that `changeCount` had when this position last changed.
+        /// When this position last changed, expressed as the value of `changeCount` at that moment.
         var lastChange: UInt64
     }
 
@@ -121,16 +121,16 @@ struct EventStreamPositions {
         return origins.count - 1
     }
 
-    /// Removes the topic that has been idle for the longest time. Also removes the origins (writing processes) that no
-    /// other topic uses.
+    /// Removes the topic that has been idle for the longest time. The id also lists the origins (writing processes) of
+    /// all topics. Origins that only the removed topic used are removed too.
     private mutating func removeOldest() {
         guard let oldest = positions.indices.min(by: { positions[$0].lastChange < positions[$1].lastChange }) else {
             return
         }
         isIncomplete = true
         remove(at: oldest)
-        // Positions refer to origins by index. If an origin is now unused, the indexes change and all positions must be
-        // encoded again.
+        // Each position refers to an origin (a writing process) by its index in a list. Removing an unused origin from
+        // the list changes the indexes, so all positions must then be encoded again.
         guard !origins.allSatisfy(isUsed) else { return }
         origins = []
         for index in positions.indices { write(index) }
@@ -152,9 +152,9 @@ struct EventStreamPositions {
         replaceEncoding(at: index, with: lastBytes)
     }
 
-    /// Returns the id.
+    /// Returns the event id that encodes the current positions.
     ///
-    /// - Parameter isWhole: whether all subscriptions are active. If not, the id says that topics are left out.
+    /// - Parameter isWhole: whether all subscriptions are active. If false, a flag in the id marks it as incomplete.
     func text(isWhole: Bool) -> String {
         var writer = ByteWriter(reservingCapacity: encoded.count + origins.count * 16 + 24)
         writer.u8(Self.formatVersion)

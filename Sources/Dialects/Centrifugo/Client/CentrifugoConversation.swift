@@ -52,8 +52,8 @@ package final class CentrifugoConversation: Dialect {
     /// The session stays unauthenticated until `connect`. Until then, the limits for unauthenticated clients apply.
     package func principal(given verdict: Result<Principal, Refusal>) -> Result<Principal, Refusal> {
         identity.upgraded(verdict)
-        // Refuse a web page from a forbidden origin now. The token check in `connect` may not stop the page, because a
-        // node that has no keys for verifying tokens ignores all tokens.
+        // If the web page's origin is forbidden, refuse the connection now. The later token check in `connect` is not
+        // enough, because a node without keys for verifying tokens ignores all tokens.
         if case .failure(.originForbidden) = verdict, identity.settings.usesRoles { return verdict }
         return .failure(.authenticationRequired)
     }

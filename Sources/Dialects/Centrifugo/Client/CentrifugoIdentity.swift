@@ -30,7 +30,8 @@ struct CentrifugoIdentity {
         }
     }
 
-    /// Checks the token of `connect`. Returns the server-side subscriptions.
+    /// Checks the token in the client's `connect` command. Returns the channels to which the server must subscribe the
+    /// client.
     mutating func connect(
         token text: String, at now: WallTime
     ) throws(CentrifugoError) -> [(channel: String, grant: CentrifugoGrant)] {

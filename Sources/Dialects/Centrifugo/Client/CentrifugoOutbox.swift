@@ -15,9 +15,11 @@ struct CentrifugoOutbox {
         case connect
         /// The next step in setting up a subscription.
         case subscription(TopicName)
-        /// The end of a subscription. `id` is 0 if the client has not asked for it.
+        /// A request that ends a subscription. `id` is the id of the client's command, or 0 if the server ends the
+        /// subscription.
         case unsubscribe(id: UInt64)
-        /// A command whose result is known in advance.
+        /// A client's command whose result is known in advance. The result is sent when the broker confirms the
+        /// request.
         case confirm(id: UInt64, CentrifugoField)
         case query(id: UInt64, CentrifugoQuery)
         case rpc(id: UInt64)
@@ -40,8 +42,8 @@ struct CentrifugoOutbox {
         steps.append(.request(Request(reference: reference, command: command)))
     }
 
-    /// Makes a client's command count towards the rate limit. The broker counts only requests that it receives. So if
-    /// the command caused no request, this method sends a ping to the broker.
+    /// Makes a client's command count towards the rate limit. The broker counts only the requests that it receives, so
+    /// this method sends the broker a ping if the command has caused no other request.
     ///
     /// - Parameter first: the index in `steps` at which the command's steps begin.
     mutating func charge(unlessRequestedFrom first: Int) {

@@ -13,8 +13,8 @@ import Model
 struct CentrifugoSubscription {
     let channel: CentrifugoChannel
     let cause: Cause
-    /// The settings from the token or API call that authorized the subscription. It is nil if the namespace or the
-    /// user's roles authorized it instead.
+    /// The settings from the token or API call that authorized the subscription. The value is nil if the client was
+    /// allowed to subscribe because of the namespace's options or the user's roles.
     var grant: CentrifugoGrant?
     private(set) var stage = Stage.joining
     /// The state that is needed only during setup; nil once the subscription is live.
@@ -36,9 +36,9 @@ struct CentrifugoSubscription {
 
     enum Stage {
         case joining, recovering, findingNewest
-        /// The result can be sent.
+        /// The reply to `subscribe` can be sent.
         case ready
-        /// The result has been sent.
+        /// The reply to `subscribe` has been sent, and the pushes are being started.
         case starting
         case live
     }
@@ -47,7 +47,7 @@ struct CentrifugoSubscription {
         var subscribe: Command.Subscribe
         let request: CentrifugoCommand.Subscribe
         let filter: HeaderCondition?
-        /// The position to report in the result.
+        /// The position to report in the reply to `subscribe`.
         var position: Bookmark?
         /// The publications after `position`; nil if no recovery took place or it failed.
         var recovered: [Sequenced]?
@@ -139,7 +139,8 @@ struct CentrifugoSubscription {
         }
     }
 
-    /// Returns false if publications are missing between the client's position and the start of this page of history.
+    /// Recovers the publications that the client has missed from a page of history. Returns false if there is a gap
+    /// between the client's position and the start of the page.
     private func recover(_ numbered: NumberedPage, _ holdsPublications: Bool) -> Bool {
         var page = numbered.page
         guard let setup, let since = setup.request.since, let newest = page.number, page.gaps.isEmpty else {
@@ -157,9 +158,10 @@ struct CentrifugoSubscription {
         while !holdsPublications, let record = page.messages.popLast()?.record, let message = record.message {
             page.cursor.rewind(record.partition(of: message), before: message.offset)
         }
-        // Each node numbers messages in the order in which they arrive there. Suppose that this node's newest offset is
-        // 10, but the client has already received 9 and 10 from another node. Recovery then ends at 8. Send that last
-        // publication with the offset 10, or the client's next recovery would repeat 9 and 10.
+        // Different nodes may number the same messages in a different order. Suppose that this node's newest offset is
+        // 10, and that the client has already received the messages 9 and 10 through another node. The last recovered
+        // message is then number 8. Send it with the offset 10, so that the client's next recovery does not repeat 9
+        // and 10.
         if !isLocal, !page.more, let last = page.messages.popLast() { page.messages.append(last.numbered(newest)) }
         setup.position = Bookmark(issuer: numbered.newest.issuer, number: offset)
         setup.recovered = page.messages
@@ -198,7 +200,7 @@ struct CentrifugoSubscription {
         return .message(fields + [CentrifugoField].expiry(grant?.expiry, at: now, first: 1))
     }
 
-    /// Starts the pushes. Call it after the result has been sent.
+    /// Starts to push publications to the client. Call this method after the reply to `subscribe` has been sent.
     mutating func start(_ outbox: inout CentrifugoOutbox) {
         guard let setup else { return }
         stage = .starting

@@ -4,7 +4,7 @@ import Model
 /// The subscriptions of one connection.
 struct CentrifugoSubscriptions {
     private var subscriptions: [TopicName: CentrifugoSubscription] = [:]
-    /// How many subscriptions the reply to `connect` still waits for.
+    /// The number of subscriptions that must still be set up before the node can answer the client's `connect`.
     private(set) var connectingCount = 0
     private var connectBytes = 0
 
@@ -120,8 +120,8 @@ struct CentrifugoSubscriptions {
 /// Commands that wait until the connection, or the subscription to their channel, is set up. The queue is needed
 /// because clients send their next command without waiting for a reply.
 struct CentrifugoBacklog {
-    /// The waiting commands, grouped by the topic whose subscription they wait for. The commands under the key nil wait
-    /// for `connect` to finish.
+    /// The waiting commands, grouped by topic. Each group waits until the subscription to its topic is set up. The
+    /// group with the key nil waits until `connect` has finished.
     private var commands: [TopicName?: [CentrifugoCommand]] = [:]
     private var count = 0
     private var bytes = 0

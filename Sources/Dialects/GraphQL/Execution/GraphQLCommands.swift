@@ -49,7 +49,7 @@ enum GraphQLCommands {
                     filters: [try arguments.filter("topic")], conditions: try conditions(arguments.object("where")),
                     since: try arguments.since()))
         case "presence":
-            // The empty list of events matches no message, so the client receives only presence.
+            // The filter on event names is empty, so no message matches it. The client receives only presence updates.
             return .subscribe(
                 Command.Subscribe(
                     filters: [TopicFilter(try arguments.topic("topic"))], conditions: [.anyEvent([])],
@@ -136,8 +136,8 @@ extension GraphQLResolved {
         switch reply {
         case .topics(let topics, _): self = .list(topics.map { .object(.topic($0)) })
         case .topic(let description):
-            // If `field` is the query `topic`, its value is the whole description. Otherwise `field` is a property of
-            // one topic in a list of topics, and its value is one part of the description.
+            // For the query `topic`, the field's value is the topic's whole description. For a topic in a list of
+            // topics, the field's value is one property of the description.
             let object = GraphQLObject.topicDescription(description)
             guard case .value(let value) = try object.detail(field) else {
                 preconditionFailure("the topic description lacks a field")
@@ -159,7 +159,7 @@ extension GraphQLResolved {
 }
 
 extension GraphQLObject {
-    /// Returns one field of a topic's description, or the whole object for the query `topic`.
+    /// Returns the value of one field from a topic's description. The query field `topic` gets the whole description.
     fileprivate func detail(_ field: String) throws(GraphQLError) -> GraphQLSource {
         if field == "topic" { return .value(.object(self)) }
         return try resolve(field, GraphQLArguments(values: [:]))

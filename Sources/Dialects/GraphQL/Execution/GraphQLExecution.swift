@@ -36,7 +36,7 @@ struct GraphQLExecution: Sendable {
         let command: Command
     }
 
-    /// The result of a round.
+    /// The result of ``advance()``: either further commands for the broker, or the finished response.
     enum Outcome: Sendable {
         /// Run these commands in order, pass the replies to ``addReply(_:_:)``, and call ``advance()`` again.
         case needs([PendingCommand])
@@ -53,7 +53,7 @@ struct GraphQLExecution: Sendable {
     /// Adds the broker's reply to a command.
     mutating func addReply(_ path: [GraphQLError.PathPart], _ reply: Reply) { replies[path] = reply }
 
-    /// Runs the next round.
+    /// Executes as much of the request as the broker's replies so far allow.
     mutating func advance() -> Outcome {
         (errors, missing, missingPaths, bytes, visits, excess) = ([], [], [], 0, 0, nil)
         var data = Node.null
@@ -80,7 +80,8 @@ struct GraphQLExecution: Sendable {
     /// A part of the response.
     private indirect enum Node {
         case null
-        /// The value is not known yet. A response with such values is discarded.
+        /// The value is not known yet, because a reply from the broker is missing. A response that contains such a
+        /// value is discarded, and built again when the replies have arrived.
         case pending
         case json([UInt8])
         case list([Node])

@@ -61,8 +61,8 @@ indirect enum GraphQLResolved: Sendable {
 /// Where a field's value comes from.
 enum GraphQLSource {
     case value(GraphQLResolved)
-    /// The value comes from the reply to a command. If `isOfObject` is true, the command runs once for the whole
-    /// object, not once for each field.
+    /// The value comes from the broker's reply to a command. If `isOfObject` is true, all fields of the object share
+    /// one command. Otherwise the command is for this field alone.
     case ask(Command, isOfObject: Bool = false)
 }
 

@@ -78,7 +78,7 @@ struct GraphQLPlan: Sendable {
                 operation.variables, given: request.variables)
             collection = GraphQLFieldCollection(document: document, variables: variables)
             try GraphQLComplexity.check(operation, collection, limits)
-            // Only root fields have arguments that can be large.
+            // Check the size of the arguments. Only the arguments of root fields can be large.
             budget = GraphQLArgumentBudget(variables: variables)
             for group in collection.groups(of: [operation.selections], on: GraphQLSchema.root(of: operation.kind)) {
                 try budget.charge(group.first.arguments)

@@ -11,8 +11,8 @@ package struct GraphQLLimits: Sendable, Equatable {
     /// The maximum size of `data` in bytes. Default: 8 MiB.
     package var resultBytes = 8 << 20
 
-    /// The maximum number of fields and fragments that one round of execution visits. This limit covers the work that
-    /// ``complexity`` does not count: lists in introspection, and fields that are repeated or skipped.
+    /// The maximum number of fields and fragments that one pass over a request may visit. This limit covers the work
+    /// that ``complexity`` does not count: lists in introspection, and fields that are repeated or skipped.
     var visits: Int { 5 * min(max(complexity, 20_000), Int.max / 5) }
 
     /// The maximum length of a name or an alias.

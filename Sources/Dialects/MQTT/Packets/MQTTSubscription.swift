@@ -19,7 +19,7 @@ package struct MQTTSubscription: Equatable {
         /// subscriptions can share one encoding of a message.
         var isPlain: Bool { flags & 15 == 0 && identifier == nil }
 
-        /// Applies the option Retain Handling.
+        /// Whether the client gets the retained messages when it subscribes, according to the option Retain Handling.
         func wantsRetained(isNew: Bool) -> Bool { flags >> 4 == 0 || (flags >> 4 == 1 && isNew) }
     }
 

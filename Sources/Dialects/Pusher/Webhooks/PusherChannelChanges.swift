@@ -8,18 +8,21 @@ import Model
 /// that time, for example on another node, neither the departure nor the return is reported.
 struct PusherChannelChanges {
     static let grace: Duration = .seconds(3)
-    /// The maximum number of departures that are held back. Above it, the oldest ones are reported early.
+    /// The maximum number of delayed webhook events for clients that have left. Above this limit, the oldest events are
+    /// reported early.
     static let heldLimit = 100_000
 
     private let apps: [PusherApp]
     /// The number of subscriptions of each occupied channel.
     private var counts: [TopicName: Int] = [:]
-    /// The departures that are held back, with their deadlines.
+    /// The webhook events for clients that have left, each with the time at which it is due. They are delayed in case
+    /// the client returns.
     private var held: [PusherWebhookEvent: MonotonicTime] = [:]
-    /// The departures that are held back, in order. An entry is valid only if `held` still lists its event with the
-    /// same deadline.
+    /// The delayed webhook events for clients that have left, in order. An entry is valid only if `held` still lists
+    /// the event with the same deadline.
     private var departures: Deque<(change: Change, due: MonotonicTime)> = []
-    /// The latest counts of large channels, which are reported together at `countsDue`.
+    /// The latest subscription count of each large channel. These counts are not reported at once, but all together at
+    /// the time `countsDue`.
     private var delayedCounts: [TopicName: Change] = [:]
     private var countsDue = MonotonicTime.zero
 

@@ -5,8 +5,8 @@ import Model
 /// The webhook events that this node must send for one app. Only one request is in flight at a time, so the events stay
 /// in order.
 ///
-/// Anybody can cause events in public channels. These events wait in a separate queue, so that they cannot displace the
-/// events of other channels. If both queues are long, each request takes half of its bytes from each queue.
+/// Events of public channels wait in a separate queue. Anybody can cause such events, so they must not displace the
+/// events of other channels. If both queues are long, each gets half of the space in a request.
 struct PusherWebhookQueue {
     /// The maximum size of each of the two queues (for public channels and for other channels): 32 MiB, or about
     /// 100,000 events without data. Further events are dropped.
@@ -93,9 +93,8 @@ struct PusherWebhookQueue {
         let publicBytes = min(publicEvents.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedEvents.bytes))
         let signed = signedEvents.removeFirst(bytes: Self.batchBytes - publicBytes)
         let entries = signed + publicEvents.removeFirst(bytes: publicBytes)
-        // The retry period of the whole batch is counted from the time of the first entry. Events of non-public
-        // channels come first in `entries`. Otherwise the retry period could start at an old public event, and the
-        // non-public events would be dropped too early.
+        // The batch's retry period starts at the time of its first entry, which is an event of a non-public channel if
+        // there is one. Starting at an older public event would drop the non-public events too early.
         guard let first = entries.first else { return nil }
         batchCount += 1
         let events = entries.sorted { $0.number < $1.number }.map(\.event)

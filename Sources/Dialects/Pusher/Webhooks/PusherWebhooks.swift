@@ -17,7 +17,7 @@ package struct PusherWebhooks {
     /// The events that another node has yet to send, by fingerprint. This node sends them if that node stops. An event
     /// is removed when that node reports it as done (delivered or dropped).
     private var standby = RecentValues<PusherWebhookEvent>(lifetime: PusherWebhookQueue.retryPeriod)
-    /// Events that another node reported as done (delivered or dropped) before this node saw them.
+    /// Webhook events that this node has not seen yet, but that another node has already delivered or dropped.
     private var doneEarly = RecentValues<Void>(lifetime: PusherChannelChanges.grace)
     /// The departures that this node reported only because it lost contact with the clients' node.
     ///
@@ -28,7 +28,8 @@ package struct PusherWebhooks {
     package enum Effect {
         /// Send a request, and then call ``PusherWebhooks/completeRequest(_:isAccepted:at:into:)``.
         case post(PusherWebhookRequest)
-        /// Pass these fingerprints to ``PusherWebhooks/peerFinished(_:at:)`` on other nodes.
+        /// Tell these nodes which webhook events are done (delivered or dropped). Each node must pass the events'
+        /// fingerprints to ``PusherWebhooks/peerFinished(_:at:)``.
         case tell([NodeID], done: [UInt64])
         case delivered(count: Int)
         /// Events were dropped because the queue was full or all retries failed.
@@ -82,10 +83,10 @@ package struct PusherWebhooks {
             return enqueue(event, at: now, into: &effects)
         }
         // Skip clients that arrived before this node started: their webhooks were sent long ago. Also skip events that
-        // the sender has already reported as done.
+        // the node in charge of webhooks has already delivered or dropped.
         guard change.since ?? startTime >= startTime, !doneEarly.remove(event.fingerprint) else { return }
-        // Keep only the latest state. This node may take over sending the webhooks, and must not report an outdated
-        // state then.
+        // An arrival replaces the matching departure, and vice versa. If this node later takes over sending the
+        // webhooks, it must report only the latest of the two events.
         _ = standby.remove(opposite.fingerprint)
         standby.insert(event, for: event.fingerprint, at: now)
     }
@@ -128,7 +129,8 @@ private struct RecentValues<Value> {
 
     private let lifetime: Duration
     private var values: [UInt64: (value: Value, expiry: MonotonicTime)] = [:]
-    /// The insertions in order. An entry is valid only if `values` still lists its key with the same expiry.
+    /// The keys in the order of their insertion. An entry is valid only if `values` still has its key with the same
+    /// expiry.
     private var order: Deque<(key: UInt64, expiry: MonotonicTime)> = []
 
     init(lifetime: Duration) { self.lifetime = lifetime }
