@@ -207,7 +207,7 @@ public struct IncomingRequest: Sendable {
     }
 }
 
-/// The last reply to a request.
+/// Holds the most recent reply to a request.
 final class LastReply: Sendable {
     let value = Mutex<JSONValue?>(nil)
 }

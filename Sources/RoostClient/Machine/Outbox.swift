@@ -29,7 +29,7 @@ struct Request {
     /// How many connections have dropped while the request was in flight.
     var failedAttempts = 0
 
-    /// Whether the request is valid only on the current connection, even if it has not been sent yet.
+    /// Whether the request is discarded when the current connection ends, even if it has not been sent yet.
     var endsWithConnection: Bool { if case .call = requester { false } else { true } }
 }
 

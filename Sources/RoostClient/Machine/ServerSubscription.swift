@@ -10,8 +10,8 @@ struct ServerSubscription {
     var presence = PresenceTracker()
     /// Whether a ``SubscriptionRequest`` for this subscription is in flight.
     var isBusy = false
-    /// The encoded options of the last subscribe request, used to detect when the options change. `nil` if the client
-    /// is not subscribed on the node.
+    /// The encoded options of the last subscribe request, or `nil` if the client is not subscribed on the node. The
+    /// client compares them with the current options to detect a change.
     var sentOptions: [UInt8]?
     /// Whether an attempt to resume the subscription has failed and will be retried.
     var isRetryPending = false

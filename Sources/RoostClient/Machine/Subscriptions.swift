@@ -29,15 +29,15 @@ struct Subscriptions {
     /// Subscribers that wait to start. A subscriber waits until no overlapping subscription has a request in flight or
     /// queued.
     private var queuedSubscribers: [SubscriberID] = []
-    /// Subscribers that were detached from their subscription because the application reads too slowly. They are
-    /// attached again when the application has caught up.
+    /// Subscribers that receive no messages for now, because the application reads too slowly. They rejoin their
+    /// subscription when the application has caught up.
     private var paused: [SubscriberID] = []
     /// Subscriptions that wait to be resumed. Subscribe requests for overlapping subscriptions are sent one at a time,
     /// because a node may process them in any order, and the last request sets the topic's read position.
     private var queuedResumes: [String] = []
-    /// Subscriptions whose read position on the node has moved to the start position of a new subscriber. That position
-    /// may be wrong for the other subscribers. The client therefore ignores incoming messages until it has subscribed
-    /// again from the earliest cursor of all subscribers.
+    /// Subscriptions whose read position on the node was moved, because a new subscriber started from its own cursor.
+    /// The new position may be wrong for the other subscribers. The client therefore ignores incoming messages until it
+    /// has subscribed again from the earliest cursor of all subscribers.
     private var repositioned: Set<String> = []
 
     private var subscriptionsInOrder: [ServerSubscription] { subscriptions.values.sorted { $0.number < $1.number } }
@@ -112,8 +112,8 @@ struct Subscriptions {
     mutating func connected(_ context: inout MachineContext) {
         repositioned = []
         queuedResumes = []
-        // A subscriber that has a cursor needs no subscribe request of its own, because it resumes together with its
-        // subscription. Remove it from the queue.
+        // A subscriber that has a cursor is resumed together with its subscription, and needs no subscribe request of
+        // its own. Remove such subscribers from the queue.
         queuedSubscribers.removeAll { !paused.contains($0) && subscribers[$0]?.hasCursor == true }
         let known = Set(queuedSubscribers)
         for subscription in subscriptionsInOrder {
@@ -204,7 +204,8 @@ struct Subscriptions {
                 context.deliver(id, .cursorUpdated(update))
             }
         }
-        // If a request is in flight, wait for its response, which shows whether the topic is still available.
+        // If a request for this subscription is in flight, do not end the subscription yet. The response will show
+        // whether the topic is still available.
         if let subscription = subscriptions[topic], !subscription.isBusy {
             end(topic, error, &context)
         } else if error.code == "CONNECTION_LIMIT" {
@@ -324,9 +325,10 @@ struct Subscriptions {
         }
     }
 
-    /// Resumes all subscriptions that may match the same topics as `topic`. Called after a subscriber has left. The
-    /// request that started this subscriber may have moved the read position that these subscriptions share on the
-    /// node.
+    /// Resumes all subscriptions that may match the same topics as `topic`. Called after a subscriber has left.
+    ///
+    /// These subscriptions share one read position on the node. The departed subscriber may have moved that position
+    /// when it started, so the position must be set again.
     private mutating func resumeOverlapping(_ topic: String, _ context: inout MachineContext) {
         guard context.isConnected else { return }
         for each in overlapping(topic).filter(hasCursor) {
@@ -443,8 +445,9 @@ struct Subscriptions {
                     context.deliver(id, .cursorUpdated(.replaced(topic: topic, cursor)))
                     continue
                 }
-                // Several subscribers share the node's cursor, so its offsets may be wrong for this subscriber. Apply
-                // only the entries that mark a partition as fully read, because those are valid for every subscriber.
+                // The cursor in the response is shared by several subscribers, so its offsets may be wrong for this
+                // one. Apply only the entries that mark a partition as fully read. Those entries are valid for every
+                // subscriber.
                 let complete = cursor.filter { $0.value == Offsets.complete }
                 if !complete.isEmpty { advance(id, [topic: complete], &context) }
             }

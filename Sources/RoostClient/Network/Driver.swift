@@ -291,7 +291,7 @@ actor Driver {
     private func forward(_ socketEvent: WebSocketHandler.SocketEvent, _ token: String?, from number: Int) {
         guard connection?.number == number else { return }
         switch socketEvent {
-        // A fixed token may have been replaced while the socket was opening.
+        // The application may have set a new token while the socket was opening. Use the newest token.
         case .opened: step(.opened(token: self.token?.fixed ?? token))
         case .received(let text): step(.received(text))
         case .closed(let code, let reason): step(.closed(code: code, reason: reason))

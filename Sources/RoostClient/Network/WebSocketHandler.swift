@@ -154,7 +154,7 @@ final class WebSocketHandler: ChannelInboundHandler {
         var frame: [UInt8] = []
         FrameEncoder.close(.normal, mask: mask, into: &frame)
         context.writeAndFlush(wrapOutboundOut(ByteBuffer(bytes: frame)), promise: nil)
-        // The node's close frame shows that it has read everything.
+        // Wait for the node's close frame, which shows that the node has read everything. Stop waiting after a timeout.
         let timeout = channel.eventLoop.scheduleTask(in: Self.closeTimeout) { channel.close(promise: nil) }
         channel.closeFuture.whenComplete { _ in timeout.cancel() }
     }

@@ -84,9 +84,9 @@ extension Offsets {
         }
     }
 
-    /// Whether `partition` counts as fully read when the partition `last` is marked as fully read. This is the case if
-    /// the same node wrote both partitions, and `partition` is not newer than `last`. Partitions from before the topic
-    /// was deleted and created again do not count.
+    /// Whether marking the partition `last` as fully read also marks `partition` as fully read. This is the case if the
+    /// same node wrote both partitions, and `partition` is not newer than `last`. The result is false if the topic was
+    /// deleted and created again between the two.
     private static func isCoveredBy(_ partition: String, _ last: String) -> Bool {
         if partition == last { return true }
         guard partition.dropFirst(prefixLength) == last.dropFirst(prefixLength),

@@ -24,8 +24,8 @@ public struct RoostError: Error, Equatable, Sendable, CustomStringConvertible {
         public static let outboxFull: Code = "OUTBOX_FULL"
         /// The client was closed, or the subscription ended before it was active.
         public static let closed: Code = "CLOSED"
-        /// This client already uses the topic, and a queue group cannot share a topic with another subscription of the
-        /// same client. Use another client.
+        /// This client already uses the topic. A client cannot both join a queue group and have another subscription to
+        /// the same topic. Use a second client.
         public static let alreadySubscribed: Code = "ALREADY_SUBSCRIBED"
         /// The message or an argument of the call is invalid.
         public static let invalidMessage: Code = "INVALID_MESSAGE"
