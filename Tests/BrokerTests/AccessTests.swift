@@ -21,6 +21,32 @@ struct AccessPolicyTests {
         policy.refusal(of: action, on: topic(name), definition(name, mask), for: principal) == nil
     }
 
+    @Test("does not take a user of another application for the Roost user with the same name")
+    func namesake() throws {
+        let personal = [Grant([.write], on: [], personal: [try #require(try PersonalFilter("rpc/{sub}"))])]
+        let policy = AccessPolicy(roles: policy.roles.merging(["own": personal, "centrifugo": personal]) { $1 })
+        func namesake(_ roles: String...) -> Principal {
+            var principal = Principal(user: "olga", roles: roles)
+            principal.delegatedRights = [.read, .write, .create]
+            return principal
+        }
+        var granted = namesake()
+        granted.grants[topic("diary")] = [.read, .write]
+        let diary = definition("diary", .ownerOnly)
+        for principal in [namesake("editor"), granted] {
+            for action in [AccessAction.read, .write, .consume, .manage] {
+                #expect(policy.refusal(of: action, on: diary.name, diary, for: principal) != nil, "\(action)")
+            }
+            #expect(policy.requestRefusal(on: diary.name, diary, for: principal) != nil)
+            #expect(policy.rowRights(on: diary, for: principal).isEmpty)
+            #expect(!RowReaders(users: ["olga"], groups: []).include(principal))
+        }
+        // Only the role that is meant for these users knows their names.
+        let method = definition("rpc/olga", .standard)
+        #expect(policy.requestRefusal(on: method.name, method, for: namesake("own")) != nil)
+        #expect(policy.requestRefusal(on: method.name, method, for: namesake("centrifugo")) == nil)
+    }
+
     @Test("wants a role that grants the action on the topic")
     func roles() {
         let reader = Principal(user: "ann", roles: ["reader"])

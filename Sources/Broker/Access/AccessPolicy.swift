@@ -34,9 +34,11 @@ package struct Grant: Equatable, Sendable {
         personalFilters = personal
     }
 
-    fileprivate func allows(_ action: AccessAction, _ name: TopicName, _ principal: Principal) -> Bool {
-        actions.contains(action)
-            && (filters.contains { $0.matches(name) } || personalFilters.contains { $0.matches(name, for: principal) })
+    fileprivate func allows(_ action: AccessAction, _ name: TopicName, _ principal: Principal, role: String) -> Bool {
+        guard actions.contains(action) else { return false }
+        if filters.contains(where: { $0.matches(name) }) { return true }
+        guard !principal.isForeign || role == AccessPolicy.centrifugo else { return false }
+        return personalFilters.contains { $0.matches(name, for: principal) }
     }
 }
 
@@ -52,6 +54,9 @@ package struct Grant: Equatable, Sendable {
 package struct AccessPolicy: Equatable, Sendable {
     /// The built-in role that bypasses all role and permission mask checks.
     package static let admin = "admin"
+    /// The role that Centrifugo's clients get if the node has a Centrifugo configuration file. It decides which RPC
+    /// methods they may call. Only in this role does `{sub}` stand for the name of a foreign user.
+    package static let centrifugo = "centrifugo"
 
     /// The default roles. A `user` can read, write, create and manage all topics except system topics, and can read the
     /// reports about schedules.
@@ -98,6 +103,13 @@ package struct AccessPolicy: Equatable, Sendable {
         if principal.delegatedRights.allows(action), !name.isSystem, topic?.allowsDelegated(action) ?? true {
             return nil
         }
+        return refusalByRoles(of: action, on: name, topic, for: principal)
+    }
+
+    /// Like ``refusal(of:on:_:for:)``, but ignores the principal's grants and delegated rights.
+    private func refusalByRoles(
+        of action: AccessAction, on name: TopicName, _ topic: TopicDefinition?, for principal: Principal
+    ) -> Refusal? {
         guard isWithinClaim(action, name, principal) else { return refusal(action, name.text, principal) }
         // The audit log is only useful if operators cannot write to it.
         if action == .write, name == .audit { return .permissionDenied(action: action.rawValue, topic: name.text) }
@@ -186,12 +198,9 @@ package struct AccessPolicy: Equatable, Sendable {
     package func requestRefusal(
         on name: TopicName, _ topic: TopicDefinition, for principal: Principal
     ) -> Refusal? {
-        var principal = principal
-        principal.delegatedRights = []
-        guard name.isSystem, isWithinClaim(.write, name, principal), topic.allows(.write, principal) else {
-            return refusal(of: .write, on: name, topic, for: principal)
-        }
-        return nil
+        if name.isSystem, isWithinClaim(.write, name, principal), topic.allows(.write, principal) { return nil }
+        if principal.hasGrant(to: .write, name), topic.allows(.write, principal) { return nil }
+        return refusalByRoles(of: .write, on: name, topic, for: principal)
     }
 
     /// Which of Create, Update and Delete a principal has on a table's rows. The caller must check separately that the
@@ -210,7 +219,7 @@ package struct AccessPolicy: Equatable, Sendable {
                 return action == .read && grants(of: principal).contains { $0.actions.contains(.monitor) }
             }
             return principal.roles.contains { role in
-                roles[role]?.contains { $0.allows(action, name, principal) } ?? false
+                roles[role]?.contains { $0.allows(action, name, principal, role: role) } ?? false
             }
         }
     }
@@ -303,7 +312,7 @@ extension TopicDefinition {
     fileprivate func rights(of principal: Principal) -> PermissionMask.Rights {
         let mask = settings.permission
         var rights = mask.guest
-        if principal.user == owner { rights.formUnion(mask.owner) }
+        if principal.user == owner, !principal.isForeign { rights.formUnion(mask.owner) }
         if principal.groups.contains(where: { groups.contains($0) }) { rights.formUnion(mask.group) }
         return rights
     }

@@ -44,7 +44,8 @@ extension Shard {
         if access.isAdmin(principal) { return true }
         guard let audience = ScheduleReport.audience(of: message) else { return false }
         // Compare bytes, because two Unicode spellings of the same name belong to different users.
-        if !principal.isAnonymous, audience.owner?.utf8.elementsEqual(principal.user.utf8) == true { return true }
+        let isOwner = audience.owner?.utf8.elementsEqual(principal.user.utf8) == true
+        if isOwner, !principal.isAnonymous, !principal.isForeign { return true }
         return audience.topics.allSatisfy { name in
             // The topic must be older than the report. Otherwise, the report is about a deleted topic with the same
             // name, which may have been private.

@@ -29,6 +29,10 @@ package struct Principal: Equatable, Sendable {
 
     package var isAnonymous: Bool { user.isEmpty }
 
+    /// Whether the user's name comes from another application, as it does with ``delegatedRights``. Such a user does
+    /// not get the rights of the Roost user with the same name.
+    package var isForeign: Bool { !delegatedRights.isEmpty }
+
     /// Whether both principals have the same rights. The expiry and the grants do not matter.
     package func hasRights(of other: Principal) -> Bool {
         (user, groups, roles, narrowing) == (other.user, other.groups, other.roles, other.narrowing)

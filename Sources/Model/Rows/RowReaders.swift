@@ -23,9 +23,10 @@ package struct RowReaders: Equatable, Sendable {
         return ordered
     }
 
-    /// Whether the user or one of the user's groups is listed. Anonymous users match only by group.
+    /// Whether the user or one of the user's groups is listed. Anonymous and foreign users match only by group.
     package func include(_ principal: Principal) -> Bool {
-        (!principal.isAnonymous && users.contains(principal.user)) || principal.groups.contains { groups.contains($0) }
+        (!principal.isAnonymous && !principal.isForeign && users.contains(principal.user))
+            || principal.groups.contains { groups.contains($0) }
     }
 
     package func union(_ other: RowReaders) -> RowReaders {

@@ -8,10 +8,6 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
     private let configuration: CentrifugoConfiguration
     private let node: InUse<Authentication>
 
-    /// The role that Centrifugo's clients get if the node has a Centrifugo configuration file. It decides which RPC
-    /// methods they may call.
-    private static let role = "centrifugo"
-
     init(_ configuration: CentrifugoConfiguration, node: InUse<Authentication>) {
         self.configuration = configuration
         self.node = node
@@ -43,7 +39,7 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
         let node = node.value
         let commonRoles = node.anonymousRole.map { [$0] } ?? []
         guard settings.usesRoles else {
-            var principal = Principal(user: user, roles: [Self.role] + commonRoles)
+            var principal = Principal(user: user, roles: [AccessPolicy.centrifugo] + commonRoles)
             principal.delegatedRights = [.read, .write, .create]
             return principal
         }
