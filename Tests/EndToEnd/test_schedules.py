@@ -206,6 +206,17 @@ def test_a_schedule_runs_with_the_current_permissions_of_its_creator(guarded, da
     assert status == 403, answer
 
 
+def test_the_report_of_a_failed_query_quotes_no_data(guarded, dashboard):
+    assert guarded.call("POST", "/api/v1/topics/private/messages", {"message": {"salary": "SECRET"}})[0] < 300
+    board = dashboard(guarded, token("ann", roles=["user"]))
+    sql = "SELECT json_extract('{}', salary) FROM private"
+    made = add(guarded, name="leak", interval=1_000, query={"sql": sql})
+    while (told := board.receive())["schedule_id"] != made["id"]:
+        pass
+    assert guarded.call("DELETE", f"/api/v1/schedules/{made['id']}")[0] == 200
+    assert told["code"] == "QUERY_ERROR" and "SECRET" not in json.dumps(told)
+
+
 @pytest.mark.parametrize(
     ("changes", "words"),
     [

@@ -119,6 +119,8 @@ final class ScheduleRunner: Sendable {
             case .rows(let chunk):
                 outcome.rows += UInt64(chunk.rows.count)
                 if case .limit(let limit) = chunk.end { outcome.refusal = .queryWrong(limit.sentence) }
+            // The error can quote values and field names, which readers of the report may not be allowed to see.
+            case .refused(.queryWrong): outcome.refusal = .queryWrong("the query failed: run it yourself to see why")
             case .refused(let refusal): outcome.refusal = refusal
             default: outcome.refusal = .internal("the broker sent an unexpected reply")
             }
