@@ -91,6 +91,41 @@ struct TopicRuleTests {
         #expect(bench.lines(ann) == ["published rooms/1 A:1 accepted"])
     }
 
+    @Test("chooses the owner of a topic that is created by hand, and lets nobody else choose its settings")
+    func owner() {
+        let bench = bench { $0.owner = "keeper" }
+        let ann = bench.open(0)
+        _ = bench.lines(ann)
+        let name = topic("rooms/1")
+        let choices: [Command.CreateTopic] = [
+            .init(name: name, kind: .table), .init(name: name, durability: .memory), .init(name: name, owner: "alice"),
+            .init(name: name, retention: Retention(messages: 1)), .init(name: name, permission: .ownerOnly),
+        ]
+        for create in choices {
+            bench.send(.createTopic(create), from: ann)
+            #expect(bench.lines(ann).first?.hasPrefix("refused PERMISSION_DENIED") == true, "\(create)")
+        }
+        bench.send(.createTopic(.init(name: name)), from: ann)
+        #expect(bench.ledger.registry.topic(name)?.owner == "keeper")
+        bench.durable()
+        bench.send(.createTopic(choices[0]), from: ann)
+        #expect(bench.lines(ann).last?.hasPrefix("refused TOPIC_EXISTS") == true)
+        for (index, user) in [Principal(user: "keeper", roles: ["user"]), Principal(user: "r", roles: ["admin"])]
+            .enumerated()
+        {
+            let table = Command.CreateTopic(name: topic("rooms/t\(index)"), kind: .table)
+            bench.send(.createTopic(table), from: bench.open(UInt32(index + 1), user))
+            #expect(bench.ledger.registry.topic(table.name)?.owner == "keeper")
+        }
+    }
+
+    @Test("keeps others from creating a topic that only its owner may use")
+    func closed() {
+        let bench = bench { ($0.owner, $0.permission) = ("keeper", .ownerOnly) }
+        bench.send(.createTopic(.init(name: topic("rooms/1"))), from: bench.open(0))
+        #expect(bench.ledger.registry.topic(topic("rooms/1")) == nil)
+    }
+
     @Test("gives topics that are created by hand what their creators do not say")
     func defaults() {
         let bench = bench { $0.retention = Retention(seconds: 60) }

@@ -11,7 +11,7 @@ package struct TopicRule: Equatable, Sendable {
     package var retention: Retention?
     /// The permission mask to use if the creator specifies none; nil for the node's default.
     package var permission: PermissionMask?
-    /// The owner of a topic that is created on first use; nil for the user who first used it.
+    /// The owner of a new topic; nil for the user who creates it or first uses it.
     package var owner: String?
 
     package init(_ filter: TopicFilter) {

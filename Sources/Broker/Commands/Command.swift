@@ -260,7 +260,7 @@ package enum Command: Sendable {
         package var retention: Retention
         /// The topic's permission mask; nil for the configured default.
         package var permission: PermissionMask?
-        /// The topic's owner; nil for the user who creates the topic. Only an admin may name another user.
+        /// The topic's owner; nil for the configured owner, or else the creator. Only an admin may name another user.
         package var owner: String?
 
         package init(

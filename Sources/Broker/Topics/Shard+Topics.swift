@@ -6,19 +6,19 @@ extension Shard {
         _ turn: inout Turn
     ) {
         let session = sessions[sessionIndex]
-        let owner = create.owner ?? session.principal.user
-        let action = AuditedAction(.createTopic, on: create.name.text, create.kind == .table ? "a table" : "")
-        if let refusal = creationRefusal(create, owner, session.principal) {
-            return refuse(action, refusal, reference, sessionIndex, &turn)
-        }
         let rule = access.rule(for: create.name)
+        let action = AuditedAction(.createTopic, on: create.name.text, create.kind == .table ? "a table" : "")
+        let defaultOwner = rule?.owner ?? session.principal.user
         let creation = TopicCreation(
-            name: create.name, kind: create.kind, durability: create.durability, owner: owner,
+            name: create.name, kind: create.kind, durability: create.durability, owner: create.owner ?? defaultOwner,
             groups: session.principal.groups,
             settings: TopicSettings(
                 retention: create.retention == .unlimited && create.kind == .stream
                     ? rule?.retention ?? settings.defaultRetention : create.retention,
                 permission: create.permission ?? rule?.permission ?? settings.defaultPermission))
+        if let refusal = creationRefusal(create, creation.preview, defaultOwner: defaultOwner, session.principal) {
+            return refuse(action, refusal, reference, sessionIndex, &turn)
+        }
         let result = ledger.createTopic(creation)
         auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicCreated($0) }
     }
@@ -261,14 +261,20 @@ extension Shard {
     }
 
     private func creationRefusal(
-        _ create: Command.CreateTopic, _ owner: String, _ principal: Principal
+        _ create: Command.CreateTopic, _ preview: TopicDefinition, defaultOwner: String, _ principal: Principal
     ) -> Refusal? {
         if let refusal = access.refusal(of: .create, on: create.name, nil, for: principal) { return refusal }
-        if owner != principal.user, !access.isAdmin(principal) {
+        if !access.isAdmin(principal), defaultOwner != principal.user,
+            let refusal = refusalOfCreatingForOther(create, preview, principal)
+        {
+            // Clients that create a topic unless it exists rely on this code.
+            return topics.index(of: create.name) == nil ? refusal : .topicExists(create.name)
+        }
+        if preview.owner != defaultOwner, !access.isAdmin(principal) {
             return .permissionDenied(action: "set another owner", topic: create.name.text)
         }
         if !access.isAdmin(principal), topics.index(of: create.name) == nil,
-            let refusal = capacityRefusal(limit: settings.topics, owner: owner, principal)
+            let refusal = capacityRefusal(limit: settings.topics, owner: preview.owner, principal)
         {
             return refusal
         }
@@ -278,6 +284,21 @@ extension Shard {
         }
         if create.retention != .unlimited { return Self.tableRetention }
         return nil
+    }
+
+    /// Checks the creation of a topic that the configuration gives to another owner. The creator gets no more than a
+    /// first publish would give it: a stream with the configured settings, to which it may publish.
+    private func refusalOfCreatingForOther(
+        _ create: Command.CreateTopic, _ preview: TopicDefinition, _ principal: Principal
+    ) -> Refusal? {
+        guard create.kind == .stream, create.durability == .disk, create.retention == .unlimited,
+            create.permission == nil
+        else {
+            return .permissionDenied(
+                action: "choose another owner's settings (give only the name, or ask an admin)",
+                topic: create.name.text)
+        }
+        return access.refusal(of: .write, on: create.name, preview, for: principal)
     }
 
     /// Returns a refusal if the cluster has no room for another topic; otherwise nil. Once the cluster has `limit`
