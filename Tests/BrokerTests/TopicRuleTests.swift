@@ -126,6 +126,23 @@ struct TopicRuleTests {
         #expect(bench.ledger.registry.topic(topic("rooms/1")) == nil)
     }
 
+    @Test("leaves the channels of an application to it, however a user creates them", arguments: [false, true])
+    func reserved(onUse: Bool) {
+        var rule = TopicRule(.everything)
+        rule.isCreatedOnUse = true
+        var access = AccessPolicy(roles: AccessPolicy.standard.roles, topicRules: [rule])
+        access.reservations = [TopicReservation(prefix: "app/", includesDeeperLevels: false, owner: "$app")]
+        let bench = Bench(access: access)
+        let ann = bench.open(0, Principal(user: "ann", groups: ["staff"], roles: ["user"]))
+        bench.send(.createTopic(.init(name: topic("app/news"), permission: .ownerOnly)), from: ann)
+        #expect(bench.lines(ann).last?.hasPrefix("refused PERMISSION_DENIED") == true)
+        let names = ["app/news", "app/news/old", "apple"]
+        for name in names { bench.send(onUse ? say(name) : .createTopic(.init(name: topic(name))), from: ann) }
+        let made = names.compactMap { bench.ledger.registry.topic(topic($0)) }
+        #expect(made.map(\.owner) == ["$app", "ann", "ann"])
+        #expect(made.map(\.groups) == [["$app"], ["staff"], ["staff"]])
+    }
+
     @Test("gives topics that are created by hand what their creators do not say")
     func defaults() {
         let bench = bench { $0.retention = Retention(seconds: 60) }

@@ -16,7 +16,7 @@ import pytest
 
 from centrifugo import API_KEY, CONFIGURATION, Raw, address, api, client, flags, publish, signed, subscribe
 from cluster import BINARY, LIMIT, Cluster, eventually
-from live import live
+from live import Refused, live
 from tokens import auth_flags, token
 
 ADMIN = token("root", ["admin"])
@@ -204,11 +204,20 @@ def test_a_command_that_is_not_allowed_is_refused(nodes, raw, command, channel, 
 def test_a_namespace_does_not_open_private_topics_tables_or_pusher_channels(nodes, raw):
     with live(nodes[0], token("ann", ["user"])) as owner:
         owner.create("diary")
-        owner.create("plain:accounts", kind="table")
+    with live(nodes[0], ADMIN) as admin:
+        admin.create("plain:accounts", kind="table", owner="ann")
     namesake = raw(nodes[0], "ann")
     for channel in ("diary", "plain:accounts", "pusher/2/news", "shop/private-orders"):
         assert namesake.ask("subscribe", channel=channel) == 103, channel
     assert namesake.ask("publish", channel="plain:accounts", data={"id": "a"}) == 103
+
+
+def test_a_user_cannot_take_over_a_channel_of_a_namespace(nodes, name):
+    with live(nodes[0], token("eve", ["user"])) as user:
+        for topic in (f"plain:{name}", f"%24plain:{name}"):
+            with pytest.raises(Refused, match="PERMISSION_DENIED"):
+                user.create(topic, permission=127 << 7)
+        user.create(f"unconfigured:{name}", permission=127 << 7)
 
 
 def test_a_subscription_token_does_not_get_the_default_role(guarded, raw):

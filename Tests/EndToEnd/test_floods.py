@@ -280,7 +280,7 @@ def test_a_client_can_visit_hundreds_of_pusher_apps(tmp_path):
 
 
 def test_a_congested_pusher_client_keeps_a_subscription_that_it_has_renewed(node, connect_client):
-    owner, topic = connect_client(node, ANN), "pusher/2/news"
+    owner, topic = connect_client(node, ROOT), "pusher/2/news"
     owner.create(topic)
     permission = owner.ask("get-topic-permission", topicName=topic)["permission"]
     subscribe = {"event": "pusher:subscribe", "data": {"channel": "news"}}

@@ -323,6 +323,19 @@ def test_apps_and_other_endpoints_are_isolated(nodes, client):
                 attempt("$pusher/2/private-orders")
 
 
+def test_a_user_who_creates_the_topic_of_a_channel_does_not_own_it(nodes, client):
+    socket = client(nodes[0])
+    with live(nodes[0], USER) as user:
+        with pytest.raises(Refused, match="PERMISSION_DENIED"):
+            user.create("pusher/2/unused", permission=127 << 7)
+        user.create("pusher/2/unused")
+        with pytest.raises(Refused, match="PERMISSION_DENIED"):
+            user.ask("set-topic-permission", topicName="pusher/2/unused", permission=127 << 7)
+    socket.subscribe("unused")
+    socket.server.trigger("unused", "own", 1)
+    assert socket.expect("own") == 1
+
+
 def test_a_subscription_creates_no_topic_and_outlasts_it(nodes, client):
     socket = client(nodes[0], "shared")
     socket.subscribe("lobby")

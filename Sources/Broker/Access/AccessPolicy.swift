@@ -75,6 +75,8 @@ package struct AccessPolicy: Equatable, Sendable {
     package let roles: [String: [Grant]]
     /// Settings for new topics, chosen by the topic's name.
     package let topicRules: [TopicRule]
+    /// The topic names that belong to Pusher apps and Centrifugo namespaces.
+    package var reservations: [TopicReservation] = []
 
     package init(roles: [String: [Grant]], topicRules: [TopicRule] = []) {
         self.roles = roles
@@ -83,6 +85,11 @@ package struct AccessPolicy: Equatable, Sendable {
 
     /// The first rule that matches the name of a new topic; nil if none matches.
     func rule(for name: TopicName) -> TopicRule? { topicRules.first { $0.filter.matches(name) } }
+
+    /// The reservation that applies if `principal` creates a topic. Reservations do not bind admins.
+    func reservation(of name: TopicName, for principal: Principal) -> TopicReservation? {
+        isAdmin(principal) ? nil : reservations.first { $0.covers(name) }
+    }
 
     /// Predicts the definition of a topic that does not exist yet, so that the node can refuse a subscriber before the
     /// topic is created. Returns nil unless the matching topic rule sets both the owner and the permission mask.

@@ -8,14 +8,15 @@ extension Shard {
         let session = sessions[sessionIndex]
         let rule = access.rule(for: create.name)
         let action = AuditedAction(.createTopic, on: create.name.text, create.kind == .table ? "a table" : "")
-        let defaultOwner = rule?.owner ?? session.principal.user
+        let reservation = access.reservation(of: create.name, for: session.principal)
+        let defaultOwner = rule?.owner ?? reservation?.owner ?? session.principal.user
         let creation = TopicCreation(
             name: create.name, kind: create.kind, durability: create.durability, owner: create.owner ?? defaultOwner,
-            groups: session.principal.groups,
+            groups: reservation.map { [$0.owner] } ?? session.principal.groups,
             settings: TopicSettings(
                 retention: create.retention == .unlimited && create.kind == .stream
                     ? rule?.retention ?? settings.defaultRetention : create.retention,
-                permission: create.permission ?? rule?.permission ?? settings.defaultPermission))
+                permission: create.permission ?? rule?.permission ?? defaultPermission(under: reservation)))
         if let refusal = creationRefusal(create, creation.preview, defaultOwner: defaultOwner, session.principal) {
             return refuse(action, refusal, reference, sessionIndex, &turn)
         }
@@ -44,17 +45,18 @@ extension Shard {
         // with any names. To leave room for other clients, it may create topics only until half of the topic limit is
         // reached.
         let isDelegated = !principal.delegatedRights.isEmpty && !principal.hasGrant(to: .create, name)
-        let owner = rule?.owner ?? defaults?.owner ?? principal.user
+        let reservation = access.reservation(of: name, for: principal)
+        let owner = rule?.owner ?? reservation?.owner ?? defaults?.owner ?? principal.user
         let limit = settings.topics / (isDelegated ? 2 : 1)
         if let refusal = capacityRefusal(limit: limit, owner: owner, principal) { throw refusal }
         var retention = rule?.retention ?? defaults?.retention
         if retention == nil, settings.defaultRetention == .unlimited { retention = defaults?.fallbackRetention }
         let creation = TopicCreation(
             name: name, kind: .stream, durability: rule?.durability ?? defaults?.durability ?? .disk,
-            owner: owner, groups: principal.groups,
+            owner: owner, groups: reservation.map { [$0.owner] } ?? principal.groups,
             settings: TopicSettings(
                 retention: retention ?? settings.defaultRetention,
-                permission: rule?.permission ?? defaults?.permission ?? settings.defaultPermission))
+                permission: rule?.permission ?? defaults?.permission ?? defaultPermission(under: reservation)))
         // Do not create a topic whose permission mask would deny the action to its own creator.
         if let refusal = access.refusal(of: action, on: name, creation.preview, for: principal) { throw refusal }
         let result = ledger.createTopic(creation)
@@ -62,6 +64,10 @@ extension Shard {
         if let topic = find(name, &turn) { return topic }
         if case .failure(let refusal) = result { throw refusal }
         throw .topicUnknown(name)
+    }
+
+    private func defaultPermission(under reservation: TopicReservation?) -> PermissionMask {
+        reservation?.permission(nodeDefault: settings.defaultPermission) ?? settings.defaultPermission
     }
 
     func destroyTopic(

@@ -27,9 +27,8 @@ struct CentrifugoChannel {
     // into one character, and the separator would not be found.
     init(_ name: String, _ settings: CentrifugoSettings) throws(CentrifugoError) {
         let bytes = name.utf8[...]
-        let escaped = bytes.first == UInt8(ascii: "$") ? Self.escapedDollar + Substring(bytes.dropFirst()) : name
         guard bytes.count <= Self.nameLimit, !bytes.starts(with: Self.escapedDollar.utf8),
-            let topic = try? TopicName(escaping: escaped)
+            let topic = try? TopicName(escaping: Self.escapingDollar(in: name))
         else {
             throw CentrifugoError(
                 .badRequest, "\"channel\" must have 1 to \(Self.nameLimit) bytes, and not start with %24")
@@ -52,6 +51,10 @@ struct CentrifugoChannel {
         } else {
             users = nil
         }
+    }
+
+    static func escapingDollar(in name: String) -> String {
+        name.utf8.first == UInt8(ascii: "$") ? escapedDollar + Substring(name.utf8.dropFirst()) : name
     }
 
     static func name(of topic: TopicName) -> String {

@@ -42,6 +42,16 @@ package struct CentrifugoSettings: Sendable {
     package init() {}
 
     package var usesRoles: Bool { namespaces == nil }
+
+    /// The topics of the channels in named namespaces. Channels without a namespace cannot be reserved, because they
+    /// look like any other topic.
+    package var reservations: [TopicReservation] {
+        let names = (namespaces ?? [:]).keys.filter { !$0.isEmpty }.sorted()
+        return names.flatMap { ["\($0):", "\(privatePrefix)\($0):"] }.map {
+            TopicReservation(
+                prefix: CentrifugoChannel.escapingDollar(in: $0), includesDeeperLevels: true, owner: Self.serverUser)
+        }
+    }
 }
 
 /// The options of the channels in one namespace.

@@ -37,6 +37,16 @@ package final class PusherApp: Sendable {
             namespace = PusherNamespace(app: id)
         }
 
+        /// The topics of the app's channels. An empty prefix reserves nothing, because the app then shares its topics
+        /// with other clients.
+        package var reservations: [TopicReservation] {
+            let kinds = namespace.privatePrefix.isEmpty ? [] : [PusherChannel.Kind.private, .presence]
+            let prefixes = [namespace.publicPrefix] + kinds.map { namespace.privatePrefix + $0.prefix }
+            return prefixes.filter { !$0.isEmpty }.map {
+                TopicReservation(prefix: $0, includesDeeperLevels: false, owner: PusherApp.owner)
+            }
+        }
+
         /// The app that a node provides when it runs without authentication. Its id is a number, because Pusher's
         /// Python library accepts only numeric ids.
         package static var development: Settings {

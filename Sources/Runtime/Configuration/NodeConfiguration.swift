@@ -200,6 +200,7 @@ package struct NodeConfiguration: Sendable {
         if pusherApps.isEmpty, isOpenToAll, anonymousRole == AccessPolicy.admin { pusherApps = [.development] }
         for index in pusherApps.indices { pusherApps[index].guestRights = defaultPermission.guest }
         centrifugo.reserveTopics(of: pusherApps)
+        access.reservations = pusherApps.flatMap(\.reservations) + centrifugo.settings.reservations
         try validate(isInsecureAllowed: try reader.flag(.insecureBind) ?? false)
     }
 

@@ -1,0 +1,28 @@
+import Model
+
+/// Topic names that are the channels of an application. The application owns these topics, whoever creates them.
+/// Otherwise, a user could create an unused channel first, and lock the application out.
+package struct TopicReservation: Equatable, Sendable {
+    /// The owner and the only group of the topics.
+    let owner: String
+    private let prefix: String
+    private let includesDeeperLevels: Bool
+
+    /// - Parameter includesDeeperLevels: whether a name can contain slashes after the prefix.
+    package init(prefix: String, includesDeeperLevels: Bool, owner: String) {
+        self.prefix = prefix
+        self.includesDeeperLevels = includesDeeperLevels
+        self.owner = owner
+    }
+
+    func covers(_ name: TopicName) -> Bool {
+        let text = name.unescaped.utf8
+        return text.starts(with: prefix.utf8)
+            && (includesDeeperLevels || !text.dropFirst(prefix.utf8.count).contains(UInt8(ascii: "/")))
+    }
+
+    /// The permission mask of a new topic. The application uses the topic as a member of its group.
+    func permission(nodeDefault: PermissionMask) -> PermissionMask {
+        PermissionMask(guest: nodeDefault.guest, owner: .all, group: PermissionMask.standard.group)
+    }
+}
