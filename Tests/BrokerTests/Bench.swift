@@ -70,6 +70,14 @@ final class Bench {
 
     /// Calls the shard and performs its effects.
     func run(_ body: (inout Shard, inout [ShardEffect]) -> Void) {
+        call(body)
+        while !localPeerMessages.isEmpty {
+            let peerMessage = localPeerMessages.removeFirst()
+            call { $0.route(peerMessage, at: now, into: &$1) }
+        }
+    }
+
+    private func call(_ body: (inout Shard, inout [ShardEffect]) -> Void) {
         var effects: [ShardEffect] = []
         if let counted {
             self.counted = InstructionCount.of { body(&shard, &effects) }.map { counted + $0 }
@@ -85,10 +93,6 @@ final class Bench {
             perform(effect)
         }
         mostChangesOfLists = max(mostChangesOfLists, changes)
-        while !localPeerMessages.isEmpty {
-            let peerMessage = localPeerMessages.removeFirst()
-            run { $0.route(peerMessage, at: now, into: &$1) }
-        }
     }
 
     /// Opens a connection for a user with the role `user`.

@@ -78,6 +78,12 @@ final class Consumer {
         return min(wanted, offered)
     }
 
+    /// Makes a group's dispatcher try a postponed topic again; all of them if `topic` is nil.
+    func resumePostponed(_ topic: TopicName? = nil) {
+        window.requeueSetAside(of: topic)
+        if let topic { reader.unpark(topic) } else { reader.unparkAll() }
+    }
+
     /// The session that holds the consumer; nil for a group's dispatcher.
     func session(in sessions: Sessions) -> SessionIndex? { client.flatMap { sessions.index(of: $0.connection) } }
 }

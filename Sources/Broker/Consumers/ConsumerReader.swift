@@ -27,7 +27,7 @@ struct ConsumerReader {
     private var backlogs: [TopicName: Backlog] = [:]
     /// The topics to read, in order.
     private var turns = ArrivalList<TopicName>()
-    /// Topics whose backlog is set aside, because no member of the group may consume them.
+    /// Topics whose backlog is set aside, because no member of the group can take their messages now.
     private var parked = ArrivalList<TopicName>()
     private var running: (id: ReadID, purpose: Purpose)?
     /// Until when a resumed consumer waits for missing messages to be replicated from its previous node to this node.
@@ -80,6 +80,20 @@ struct ConsumerReader {
 
     mutating func park(_ topic: TopicName) {
         if turns.remove(topic) { parked.append(topic) }
+    }
+
+    /// Moves the cursor back to before a message that has left the window undelivered, and parks its topic.
+    mutating func rewind(before delivery: PendingDelivery) {
+        let topic = delivery.topic
+        cursors[topic]?.rewind(delivery.partition, before: delivery.offset)
+        if case .backlog(topic)? = running?.purpose { running = nil }
+        backlogs[topic, default: Backlog(after: 0)].after = 0
+        turns.remove(topic)
+        parked.append(topic)
+    }
+
+    mutating func unpark(_ topic: TopicName) {
+        if parked.remove(topic) { turns.append(topic) }
     }
 
     mutating func unparkAll() {

@@ -92,13 +92,13 @@ package struct Consumers {
     /// - Returns: the group's dispatcher, which may now have messages to send; nil if this loop does not run it.
     func requeueDeliveries(of key: ConsumerKey, after event: PresenceEvent) -> Consumer? {
         guard let dispatcher = dispatcher(of: key) else { return nil }
-        // If the member has left, requeue its messages. If it has joined or changed, requeue the messages that were set
-        // aside because no member could take them. This member may be able to take them.
-        let holder = event.what == .left ? event.key.connection : nil
-        for delivery in dispatcher.window.inFlight(where: { $0.member == holder }) {
-            dispatcher.window.requeue(delivery.id.number)
+        if event.what == .left {
+            for delivery in dispatcher.window.inFlight(where: { $0.member == event.key.connection }) {
+                dispatcher.window.requeue(delivery.id.number)
+            }
         }
-        if event.what != .left { dispatcher.reader.unparkAll() }
+        // Other members than before may now be able to take the messages of postponed topics.
+        dispatcher.resumePostponed()
         return dispatcher
     }
 }

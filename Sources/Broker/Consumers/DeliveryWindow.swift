@@ -15,6 +15,10 @@ struct DeliveryWindow {
     private var queue = Deque<UInt16>()
     private var last = PendingDelivery.ID()
     private var bytes = 0
+    /// What the members of a wildcard group have in flight. Used only by the group's dispatcher.
+    private var shares = UserShares()
+    /// The deliveries that are neither queued nor in flight, because no member of the group can take them now.
+    private var aside = SetAsideDeliveries()
     /// How many of the deliveries come from groups.
     private(set) var assignedCount = 0
     /// The deliveries up to this serial number have been saved and replicated.
@@ -32,13 +36,13 @@ struct DeliveryWindow {
     var hasQueued: Bool { !queue.isEmpty }
 
     /// Whether the window has room to send another delivery.
-    var isOpen: Bool { deliveries.count - queue.count < size }
+    var isOpen: Bool { deliveries.count - queue.count - aside.count < size }
 
     /// How many more messages the consumer may read. The value is negative if a page from the log has overfilled the
     /// window.
     var room: Int {
         let room = size + ConsumerLimits.readAhead - deliveries.count
-        return bytes < ConsumerLimits.windowBytes ? room : min(0, room)
+        return bytes - shares.bytes < ConsumerLimits.windowBytes ? room : min(0, room)
     }
 
     /// Whether there is room for a message from an `enqueue` command, or for a message that a group assigns.
@@ -67,15 +71,22 @@ struct DeliveryWindow {
     }
 
     /// Marks ``next`` as in flight.
-    mutating func markNextSent(until deadline: MonotonicTime, to member: String? = nil) {
-        deliveries[queue.removeFirst()]!.markSent(until: deadline, to: member)
+    ///
+    /// - Parameter user: the user towards whose share of the window the delivery counts.
+    mutating func markNextSent(until deadline: MonotonicTime, to member: String? = nil, of user: String? = nil) {
+        let number = queue.removeFirst()
+        deliveries[number]!.markSent(until: deadline, to: member, of: user)
+        if let user { shares.add(bytes: deliveries[number]!.size, to: user) }
         nextTimeout = min(nextTimeout, deadline)
     }
 
     @discardableResult
     mutating func remove(_ number: UInt16) -> PendingDelivery? {
         guard let delivery = deliveries.removeValue(forKey: number) else { return nil }
-        if delivery.deadline == nil, let index = queue.firstIndex(of: number) { queue.remove(at: index) }
+        if delivery.deadline == nil, !aside.remove(delivery), let index = queue.firstIndex(of: number) {
+            queue.remove(at: index)
+        }
+        if let user = delivery.user { shares.remove(bytes: delivery.size, from: user) }
         bytes -= delivery.size
         if delivery.assignment != nil { assignedCount -= 1 }
         return delivery
@@ -90,8 +101,13 @@ struct DeliveryWindow {
         guard let delivery = deliveries[number], delivery.deadline != nil else { return }
         deliveries[number]!.deadline = nil
         deliveries[number]!.member = nil
+        if let user = deliveries[number]!.user.take() { shares.remove(bytes: delivery.size, from: user) }
         if wasDeclined { deliveries[number]!.wasSent = delivery.isRepeat }
-        queue.insert(number, at: queue.firstIndex { deliveries[$0]!.id.serial > delivery.id.serial } ?? queue.count)
+        enqueue(delivery.id)
+    }
+
+    private mutating func enqueue(_ id: PendingDelivery.ID) {
+        queue.insert(id.number, at: queue.firstIndex { deliveries[$0]!.id.serial > id.serial } ?? queue.count)
     }
 
     /// The deliveries in flight that meet a condition. The newest comes first, which makes requeuing them cheap.
@@ -105,12 +121,48 @@ struct DeliveryWindow {
         return inFlight { $0.deadline! <= now }
     }
 
+    // MARK: Groups on wildcards
+
+    /// Whether the members of one user may get another delivery.
+    func hasRoom(for user: String) -> Bool { shares.hasRoom(for: user) }
+
+    func hasSetAside(_ topic: TopicName) -> Bool { aside.contains(topic) }
+
+    /// Takes ``next`` out of the queue, until ``requeueSetAside(of:)`` is called for its topic.
+    mutating func setNextAside() { aside.append(deliveries[queue.removeFirst()]!) }
+
+    /// Queues the deliveries of a topic that were set aside; those of all topics if `topic` is nil.
+    mutating func requeueSetAside(of topic: TopicName? = nil) {
+        for id in aside.removeAll(of: topic).sorted(by: { $0.serial > $1.serial }) { enqueue(id) }
+    }
+
+    /// If too much is set aside, removes waiting deliveries of one topic. The caller must read them again later.
+    ///
+    /// If possible, this removes only deliveries that no member has ever had. They are the newest of their topic, so
+    /// reading them again repeats no other message.
+    mutating func removeExcess() -> [PendingDelivery]? {
+        guard aside.isOverfull else { return nil }
+        let fresh = aside.largest { !deliveries[$0.number]!.wasAssigned }
+        guard let topic = fresh ?? aside.largest(containing: { _ in true }) else { return nil }
+        let excess = (aside.ids(of: topic).map(\.number) + queue).compactMap { number in
+            deliveries[number].flatMap { $0.topic == topic && (fresh == nil || !$0.wasAssigned) ? $0 : nil }
+        }
+        let numbers = Set(excess.map(\.id.number))
+        queue.removeAll(where: numbers.contains)
+        for delivery in excess {
+            aside.remove(delivery)
+            deliveries[delivery.id.number] = nil
+            bytes -= delivery.size
+        }
+        return excess
+    }
+
     // MARK: Saving and resuming
 
     /// The deliveries to store, in order. Deliveries that a group has assigned are left out, because the group stores
     /// them.
     var stored: [PendingDelivery] {
-        let sent = inFlight { $0.assignment == nil }.reversed()
+        let sent = inFlight { $0.assignment == nil } + aside.ids(of: nil).map { deliveries[$0.number]! }
         let queued = queue.lazy.map { deliveries[$0]! }.filter { $0.assignment == nil }
         return (sent + Array(queued.prefix(Self.storedLimit - sent.count))).sorted { $0.id.serial < $1.id.serial }
     }
@@ -119,7 +171,10 @@ struct DeliveryWindow {
 
     /// Queues stored deliveries under their old numbers. Their messages must be loaded before they can be sent.
     mutating func restore(_ stored: [PendingDelivery], lastNumber: UInt16) {
-        for delivery in stored where deliveries[delivery.id.number] == nil { insert(delivery, as: delivery.id.number) }
+        for var delivery in stored where deliveries[delivery.id.number] == nil {
+            delivery.wasAssigned = true
+            insert(delivery, as: delivery.id.number)
+        }
         (last.number, savedThrough) = (lastNumber, last.serial)
     }
 
@@ -175,6 +230,10 @@ struct PendingDelivery {
     fileprivate(set) var deadline: MonotonicTime?
     /// The group member to which the message is assigned. Used only in the window of a group's dispatcher.
     fileprivate(set) var member: String?
+    /// The user of ``member``. Set only in a group on a wildcard.
+    fileprivate var user: String?
+    /// Whether the delivery may have been in flight, even if the member then declined it.
+    fileprivate var wasAssigned = false
     /// Where to report that the message is complete. Set only if a group assigned the message to this consumer.
     var assignment: ConsumerMessage.Assignment?
 
@@ -192,9 +251,10 @@ struct PendingDelivery {
 
     var needsMessage: Bool { item == nil && stage == .unconfirmed }
 
-    fileprivate var size: Int { item?.record.payloadCount ?? 0 }
+    var size: Int { item?.record.payloadCount ?? 0 }
 
-    fileprivate mutating func markSent(until deadline: MonotonicTime, to member: String?) {
+    fileprivate mutating func markSent(until deadline: MonotonicTime, to member: String?, of user: String?) {
         (isRepeat, wasSent, self.deadline, self.member) = (wasSent, true, deadline, member)
+        (wasAssigned, self.user) = (true, user)
     }
 }

@@ -18,10 +18,12 @@ extension Shard {
         guard consumer.isOpen, session(of: consumer).map({ sessions[$0].isCongested }) != true else { return }
         let timeout = consumer.window.nextTimeout
         var budget = settings.topicsPerTurn
+        var hasResumed: Bool
         repeat {
             while let delivery = consumer.window.next, send(delivery, of: consumer, &turn) {}
             budget -= 1
-        } while budget >= 0 && readBacklog(of: consumer, &turn)
+            hasResumed = resumeReadyTopics(of: consumer)
+        } while budget >= 0 && (readBacklog(of: consumer, &turn) || hasResumed)
         if budget < 0 { retry(consumer, after: TopicWork.pause, &turn) }
         if consumer.window.nextTimeout < timeout {
             turn.schedule(.consumer(consumer.id, .ackTimeout), at: consumer.window.nextTimeout)

@@ -33,14 +33,18 @@ extension Shard {
                 holdInterest(in: match.id.filter, for: consumer, &turn)
             }
             if hasBacklog || (isNew && consumer.reader.cursors[name] != nil) { consumer.reader.catchUp(in: name) }
-            if !isNew { consumer.reader.unparkAll() }
+            if !isNew { consumer.resumePostponed() }
             serve(consumer, &turn)
         }
     }
 
     func removeConsumers(ofDeleted name: TopicName) {
         if name == .consumers { directory?.tableDeleted() }
-        for consumer in consumers.reading(name) { consumer.reader.forget(name, &topics) }
+        for consumer in consumers.reading(name) {
+            consumer.window.requeueSetAside(of: name)
+            consumers.groups[consumer.key]?.stopWaiting(name)
+            consumer.reader.forget(name, &topics)
+        }
     }
 
     /// Whether the consumer's session may read a topic. For a group's dispatcher: whether any member may consume the
@@ -92,6 +96,7 @@ extension Shard {
             }
             return true
         }
+        if postponeBacklog(topic, of: consumer) { return true }
         // A publisher may have sent a message twice, and the consumer may have read the first copy on its previous
         // node. This node can recognize the second copy as a duplicate only if it has the first copy. So wait until the
         // first copy has been replicated to this node.

@@ -16,6 +16,8 @@ package enum ConsumerKey: Hashable, Sendable {
     }
 
     var isGroup: Bool { if case .group = self { true } else { false } }
+
+    var isWildcardGroup: Bool { if case .group(let filter, _) = self { filter.exact == nil } else { false } }
 }
 
 /// The stored form of a consumer. The record with the highest version is the current one.

@@ -77,6 +77,8 @@ struct ConsumerGroup {
     /// Balances messages across the members. It prefers no node, so that members on all nodes get a share.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
+    /// The postponed topics that wait for a busy member, by the ``SharingMember/rights`` of that member.
+    private var waiting: [Int: ArrivalList<TopicName>] = [:]
     /// The dispatcher, if this loop runs it.
     private(set) var dispatcher: ConsumerID?
     /// Whether this loop runs the dispatcher, and the dispatcher's starting point has been replicated.
@@ -100,6 +102,7 @@ struct ConsumerGroup {
     func hasMember(where isAllowed: (Principal) -> Bool) -> Bool { members.values.contains { isAllowed($0.principal) } }
 
     fileprivate mutating func insert(_ member: SharingMember, named name: String, _ turn: inout Turn) {
+        waiting = [:]
         guard members.updateValue(member, forKey: name) == nil else { return }
         counts.add(to: name, user: member.principal.user)
         // The load balancer uses only the node and the session of an address.
@@ -111,7 +114,7 @@ struct ConsumerGroup {
     }
 
     fileprivate mutating func remove(_ name: String) {
-        members[name] = nil
+        (members[name], waiting) = (nil, [:])
         counts.remove(from: name)
         loads.remove(name)
         paused.remove(name)
@@ -130,7 +133,7 @@ struct ConsumerGroup {
     /// Forgets the dispatcher. After `delay`, this loop opens the dispatcher again if it is still responsible for the
     /// group.
     mutating func dispatcherClosed(retryAfter delay: Duration, _ turn: inout Turn) {
-        (dispatcher, isStarted) = (nil, false)
+        (dispatcher, isStarted, waiting) = (nil, false, [:])
         for name in members.keys.sorted() { loads.edit(name) { $0.load = 0 } }
         endPauses()
         turn.schedule(.consumerGroup(key), at: turn.now.monotonic + delay)
@@ -171,5 +174,44 @@ struct ConsumerGroup {
     mutating func endPauses() {
         for name in paused { loads.edit(name) { $0.isPaused = false } }
         paused = ArrivalList()
+    }
+
+    // MARK: Postponed topics
+
+    /// A postponed topic waits for members with at most this many different rights.
+    private static let awaitedRights = 8
+
+    var hasWaitingTopics: Bool { !waiting.isEmpty }
+
+    /// Whether a member has room for a message and meets a condition.
+    func hasFreeMember(avoiding nodes: Set<NodeID>, where isIncluded: (SharingMember) -> Bool) -> Bool {
+        members.contains { !loads[$0]!.isResting && !nodes.contains($1.address.origin.node) && isIncluded($1) }
+    }
+
+    /// Notes that a topic waits until a member that may consume it has room.
+    mutating func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool) {
+        var (seen, left) = (Set<Int>(), Self.awaitedRights)
+        for member in members.values where left > 0 && seen.insert(member.rights).inserted {
+            guard isAllowed(member.principal) else { continue }
+            waiting[member.rights].append(topic)
+            left -= 1
+        }
+    }
+
+    mutating func stopWaiting(_ topic: TopicName) {
+        for rights in Array(waiting.keys) { waiting[rights].remove(topic) }
+    }
+
+    /// Removes and returns the topics whose wait is over: one for each kind of member that has room again.
+    mutating func removeReadyTopics(avoiding nodes: Set<NodeID>, where hasRoom: (String) -> Bool) -> [TopicName] {
+        var ready: [Int: TopicName] = [:]
+        for (name, member) in members where ready[member.rights] == nil {
+            guard let topic = waiting[member.rights]?.first(where: { _ in true }), !loads[name]!.isResting,
+                !nodes.contains(member.address.origin.node), hasRoom(member.principal.user)
+            else { continue }
+            ready[member.rights] = topic
+        }
+        for (rights, topic) in ready { waiting[rights].remove(topic) }
+        return ready.values.sorted()
     }
 }

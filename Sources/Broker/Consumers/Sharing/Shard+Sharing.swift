@@ -117,7 +117,7 @@ extension Shard {
     /// reachable nodes has changed.
     func wakeDispatchers(_ turn: inout Turn) {
         for dispatcher in consumers.dispatchers {
-            dispatcher.reader.unparkAll()
+            dispatcher.resumePostponed()
             retry(dispatcher, after: .zero, &turn)
         }
     }
@@ -134,19 +134,78 @@ extension Shard {
         _ delivery: PendingDelivery, _ item: Sequenced, of dispatcher: Consumer, _ turn: inout Turn
     ) -> Bool {
         guard let topic = topics.index(of: delivery.topic) else { return false }
-        let (key, isAllowed, unreachable) = (dispatcher.key, mayShare(topic), peers.unreachable.nodes)
-        guard let (name, member) = consumers.groups[key]?.assign(avoiding: unreachable, where: isAllowed) else {
-            if mayRead(topic, dispatcher) { return false }
-            // No member may consume this message. Set it aside, so that it does not block other topics.
-            dispatcher.window.markNextSent(until: turn.now.monotonic + ConsumerLimits.groupAckTimeout)
+        // If the group has gone back in the topic, it reads this message from the log again.
+        if dispatcher.key.isWildcardGroup, dispatcher.reader.isBehind(in: delivery.topic),
+            !dispatcher.reader.hasRead(delivery.offset, of: delivery.partition, in: delivery.topic)
+        {
+            dispatcher.window.remove(delivery.id.number)
             return true
         }
-        dispatcher.window.markNextSent(until: turn.now.monotonic + member.ackTimeout, to: name)
+        // Keep the order within a topic.
+        if dispatcher.window.hasSetAside(delivery.topic) {
+            setNextAside(of: dispatcher, &turn)
+            return true
+        }
+        let (key, isAllowed) = (dispatcher.key, mayShare(topic))
+        let chosen = consumers.groups[key]?.assign(avoiding: peers.unreachable.nodes) {
+            dispatcher.window.hasRoom(for: $0.user) && isAllowed($0)
+        }
+        guard let (name, member) = chosen else {
+            guard blocksOthers(topic, of: dispatcher) else { return false }
+            consumers.groups[key]?.wait(delivery.topic, for: isAllowed)
+            setNextAside(of: dispatcher, &turn)
+            return true
+        }
+        dispatcher.window.markNextSent(
+            until: turn.now.monotonic + member.ackTimeout, to: name,
+            of: key.isWildcardGroup ? member.principal.user : nil)
         let assignment = ConsumerMessage.Assignment(dispatcher: dispatcher.address, delivery: delivery.id)
         turn.send(
             .assigned(member.address.id, group: key, assignment, item.record, isRedelivery: delivery.wasSent),
             to: member.address)
         return true
+    }
+
+    /// Whether a topic's messages would keep free members waiting, because none of those members may consume the topic.
+    private func blocksOthers(_ topic: TopicIndex, of dispatcher: Consumer) -> Bool {
+        guard dispatcher.key.isWildcardGroup, let group = consumers.groups[dispatcher.key] else { return false }
+        func hasFreeMember(where isAllowed: (Principal) -> Bool) -> Bool {
+            group.hasFreeMember(avoiding: peers.unreachable.nodes) {
+                dispatcher.window.hasRoom(for: $0.principal.user) && isAllowed($0.principal)
+            }
+        }
+        return hasFreeMember { _ in true } && !hasFreeMember(where: mayShare(topic))
+    }
+
+    /// Sets a dispatcher's next delivery aside. What does not fit there is read from the log again later.
+    private func setNextAside(of dispatcher: Consumer, _ turn: inout Turn) {
+        dispatcher.window.setNextAside()
+        while let excess = dispatcher.window.removeExcess() {
+            for delivery in excess { dispatcher.reader.rewind(before: delivery) }
+            dispatcher.saves.noteProgress(&turn)
+        }
+    }
+
+    /// Parks a topic's backlog if its messages would only be set aside. Returns whether it did.
+    func postponeBacklog(_ topic: TopicIndex, of dispatcher: Consumer) -> Bool {
+        let name = topics[topic].name
+        guard dispatcher.window.hasSetAside(name) || blocksOthers(topic, of: dispatcher) else { return false }
+        let isAllowed = mayShare(topic)
+        consumers.groups[dispatcher.key]?.wait(name, for: isAllowed)
+        dispatcher.reader.park(name)
+        return true
+    }
+
+    /// Resumes postponed topics for which a member has room again. Returns whether there were any.
+    func resumeReadyTopics(of dispatcher: Consumer) -> Bool {
+        guard dispatcher.key.isGroup, !dispatcher.window.hasQueued, !dispatcher.reader.isReading,
+            consumers.groups[dispatcher.key]?.hasWaitingTopics == true
+        else { return false }
+        let ready = consumers.groups[dispatcher.key]!.removeReadyTopics(avoiding: peers.unreachable.nodes) {
+            dispatcher.window.hasRoom(for: $0)
+        }
+        for name in ready { dispatcher.resumePostponed(name) }
+        return !ready.isEmpty
     }
 
     /// Handles a group member's report that it has completed a message, or that it could not accept the message.

@@ -12,6 +12,8 @@ struct SharingMember {
     let principal: Principal
     /// When the member joined. The presence entry carries this time.
     var since = WallTime(milliseconds: 0)
+    /// A hash of ``principal``. Members with the same value may consume the same topics. Set by decoding.
+    var rights = 0
 
     /// The member, encoded as the state of its presence entry.
     var encoded: [UInt8] {
@@ -47,5 +49,7 @@ extension SharingMember {
             return nil
         }
         guard group.isGroup else { return nil }
+        let claim = principal.narrowing.map { [$0.read, $0.write, $0.consume] } ?? []
+        rights = ([[principal.user], principal.groups, principal.roles] + claim.map { $0.map(\.text) }).hashValue
     }
 }

@@ -1,0 +1,57 @@
+import Model
+
+/// The deliveries that a group has taken out of its queue, so that they do not block other topics.
+struct SetAsideDeliveries {
+    /// The limit on the total weight: 256 small messages, or 2 MiB.
+    private static let limit = ConsumerLimits.windowBytes / 2
+
+    private var topics: [TopicName: (ids: [PendingDelivery.ID], weight: Int)] = [:]
+    private var weight = 0
+    private(set) var count = 0
+
+    var isOverfull: Bool { weight > Self.limit }
+
+    private static func weight(of delivery: PendingDelivery) -> Int {
+        max(delivery.size, limit / ConsumerLimits.readAhead)
+    }
+
+    func contains(_ topic: TopicName) -> Bool { count > 0 && topics[topic] != nil }
+
+    /// The deliveries of a topic; those of all topics if `topic` is nil.
+    func ids(of topic: TopicName?) -> [PendingDelivery.ID] {
+        topic.map { topics[$0]?.ids ?? [] } ?? topics.values.flatMap(\.ids)
+    }
+
+    /// The topic that takes the most room, among those with a delivery that meets a condition.
+    func largest(containing isIncluded: (PendingDelivery.ID) -> Bool) -> TopicName? {
+        topics.filter { $0.value.ids.contains(where: isIncluded) }
+            .max { ($0.value.weight, $0.value.ids[0].serial) < ($1.value.weight, $1.value.ids[0].serial) }?.key
+    }
+
+    mutating func append(_ delivery: PendingDelivery) {
+        topics[delivery.topic, default: ([], 0)].ids.append(delivery.id)
+        topics[delivery.topic]!.weight += Self.weight(of: delivery)
+        weight += Self.weight(of: delivery)
+        count += 1
+    }
+
+    /// Returns whether the delivery was set aside.
+    @discardableResult
+    mutating func remove(_ delivery: PendingDelivery) -> Bool {
+        guard count > 0, let index = topics[delivery.topic]?.ids.firstIndex(of: delivery.id) else { return false }
+        topics[delivery.topic]!.ids.remove(at: index)
+        topics[delivery.topic]!.weight -= Self.weight(of: delivery)
+        if topics[delivery.topic]!.ids.isEmpty { topics[delivery.topic] = nil }
+        weight -= Self.weight(of: delivery)
+        count -= 1
+        return true
+    }
+
+    /// Removes and returns the deliveries of a topic; those of all topics if `topic` is nil.
+    mutating func removeAll(of topic: TopicName?) -> [PendingDelivery.ID] {
+        let ids = ids(of: topic)
+        count -= ids.count
+        if let topic { weight -= topics.removeValue(forKey: topic)?.weight ?? 0 } else { (topics, weight) = ([:], 0) }
+        return ids
+    }
+}
