@@ -140,7 +140,7 @@ let refusals: [Refusal] = {
         .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .originForbidden("http://evil"),
         .subscriptionLimit(3), .queryWrong("wrong"), .tableUnknown("chat"), .queryLimit(3), .queryShare(3),
         .queryQueueLimit(3, bytes: 4), .presenceLimit(3), .groupLimit(name("chat"), own: 3, all: 4),
-        .requestFailed(.nodeBusy), .traceLimit(3),
+        .requestFailed(.nodeBusy), .traceLimit(3), .consumerGroupLimit(3, isPerTopic: true),
         .draining, .unavailable("the disk is full"), .memberUnknown("node-9"), .memberNeeded("it lives"),
         .scheduleUnknown("s"), .scheduleLimit(.ids), .backupUnderWay("since noon"), .internal("broken"),
     ]
@@ -151,7 +151,7 @@ let refusals: [Refusal] = {
             .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .originForbidden, .subscriptionLimit,
             .queryWrong, .tableUnknown, .queryLimit,
             .queryShare, .queryQueueLimit, .presenceLimit, .groupLimit, .traceLimit, .requestFailed, .draining,
-            .unavailable,
+            .unavailable, .consumerGroupLimit,
             .memberUnknown, .memberNeeded, .scheduleUnknown, .scheduleLimit, .backupUnderWay, .internal:
             break
         }

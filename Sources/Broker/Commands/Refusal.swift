@@ -51,6 +51,8 @@ package enum Refusal: Error, Equatable, Sendable {
     /// reached, or nil for the limit of the whole cluster. `all` is the number of existing groups, and `own` is how
     /// many of them the user created.
     case groupLimit(TopicName?, own: Int, all: Int)
+    /// The user is in too many consumer groups: in total, or in groups that can match the same topic.
+    case consumerGroupLimit(Int, isPerTopic: Bool)
     /// The request got no answer, or only part of one.
     case requestFailed(RequestFailure)
     /// The node is shutting down and accepts no new work.
@@ -87,6 +89,7 @@ package enum Refusal: Error, Equatable, Sendable {
         case .notReplicated: "NOT_REPLICATED"
         case .rateLimited: "RATE_LIMIT_EXCEEDED"
         case .connectionLimit, .addressLimit, .connectRateLimit, .subscriptionLimit, .presenceLimit, .groupLimit,
+            .consumerGroupLimit,
             .draining:
             "CONNECTION_LIMIT"
         case .queryWrong: "QUERY_ERROR"
@@ -142,6 +145,9 @@ package enum Refusal: Error, Equatable, Sendable {
             (name.map { "topic \"\($0)\"" } ?? "the cluster")
                 + " has \(all) groups with \"ack\", \(own) of them yours, so you cannot create another: "
                 + "join one of them, or wait until unused ones expire"
+        case .consumerGroupLimit(let limit, let isPerTopic):
+            "a user may consume in at most \(limit) groups" + (isPerTopic ? " whose topics overlap" : "")
+                + ": use one of your groups, or leave one first"
         case .requestFailed(let failure): failure.sentence
         case .draining: "this node is stopping: use another one"
         case .unavailable(let reason), .memberUnknown(let reason), .memberNeeded(let reason),

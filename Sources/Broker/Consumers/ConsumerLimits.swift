@@ -13,6 +13,10 @@ enum ConsumerLimits {
     /// limit.
     static let topics = 20_000
     static let groupsPerConsumer = 100
+    /// The maximum number of groups in which a user who is not an admin can have connected members.
+    static let groupsPerUser = 200
+    /// How many of these groups can match the same topic.
+    static let overlappingGroupsPerUser = 20
     static let membersPerGroup = 1_000
     /// The maximum size of a group member's announcement, which contains the member's roles and its token's `topics`
     /// claim.

@@ -117,7 +117,8 @@ extension MQTTReason {
         case .authenticationRequired, .permissionDenied, .originForbidden, .topicUnknown: self = .notAuthorized
         case .rateLimited, .connectRateLimit, .connectionLimit: self = .serverBusy
         case .notReplicated, .draining, .unavailable, .internal: self = .serverUnavailable
-        case .addressLimit, .subscriptionLimit, .presenceLimit, .groupLimit, .traceLimit, .queryLimit, .queryShare,
+        case .addressLimit, .subscriptionLimit, .presenceLimit, .groupLimit, .consumerGroupLimit, .traceLimit,
+            .queryLimit, .queryShare,
             .queryQueueLimit, .scheduleLimit:
             self = .quotaExceeded
         case .invalidMessage, .topicExists, .rowUnknown, .notATable, .notSupported, .cursorTooOld, .queryWrong,

@@ -34,7 +34,8 @@ enum NewLoomReplies {
         case .notReplicated, .unavailable, .internal: ("connection_error", "Internal server error")
         case .draining: ("connection_error", "This node is stopping")
         case .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .subscriptionLimit, .presenceLimit,
-            .groupLimit, .traceLimit, .queryLimit, .queryShare, .queryQueueLimit, .scheduleLimit, .requestFailed:
+            .groupLimit, .consumerGroupLimit, .traceLimit, .queryLimit, .queryShare, .queryQueueLimit, .scheduleLimit,
+            .requestFailed:
             ("connection_error", "Limit reached")
         }
     }

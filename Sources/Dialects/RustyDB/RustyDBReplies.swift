@@ -264,7 +264,7 @@ extension Refusal {
             .notReplicated, .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .originForbidden,
             .subscriptionLimit, .queryWrong, .traceLimit, .queryLimit, .queryShare, .queryQueueLimit, .presenceLimit,
             .requestFailed, .draining, .unavailable, .memberUnknown, .memberNeeded, .scheduleUnknown, .scheduleLimit,
-            .backupUnderWay, .internal:
+            .backupUnderWay, .consumerGroupLimit, .internal:
             nil
         }
     }

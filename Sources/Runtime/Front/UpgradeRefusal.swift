@@ -98,6 +98,7 @@ extension Refusal {
         case .rateLimited, .traceLimit, .queryLimit, .queryShare, .queryQueueLimit, .scheduleLimit:
             (429, "Too Many Requests")
         case .connectionLimit, .addressLimit, .connectRateLimit, .subscriptionLimit, .presenceLimit, .groupLimit,
+            .consumerGroupLimit,
             .draining, .unavailable:
             (503, "Service Unavailable")
         case .internal: (500, "Internal Server Error")

@@ -10,6 +10,8 @@ struct ConsumerGroups {
     /// have also arrived at this loop. They already count towards the member limit.
     private var joining: [ConsumerKey: AnnouncementCounts<PresenceKey>] = [:]
     private(set) var counts = AnnouncementCounts<PresenceKey>()
+    /// Includes the members that are joining.
+    private(set) var ofUsers = GroupsOfUsers()
 
     var dispatchers: [ConsumerID] { groups.values.compactMap(\.dispatcher).sorted() }
 
@@ -34,6 +36,7 @@ struct ConsumerGroups {
         let since = announced[key]?.since ?? turn.now.wall
         if announced.updateValue((group, since), forKey: key) == nil {
             counts.add(to: key, user: user)
+            ofUsers.insert(key.connection, of: user, in: group)
             joining[group, default: AnnouncementCounts()].add(to: key, user: user)
         }
         turn.emit(.announce([.set(key, PresenceEntry(user: user, since: since, state: state))]))
@@ -43,6 +46,7 @@ struct ConsumerGroups {
         counts.remove(from: key)
         guard let group = announced.removeValue(forKey: key)?.group else { return }
         endJoining(key, in: group)
+        ofUsers.remove(key.connection)
         turn.emit(.announce([.remove(key)]))
     }
 
@@ -57,10 +61,12 @@ struct ConsumerGroups {
         guard event.what != .left, let member = SharingMember(event) else {
             guard let key = groupsOfMembers.removeValue(forKey: name) else { return nil }
             groups[key]?.remove(name)
+            ofUsers.remove(name)
             return key
         }
         endJoining(event.key, in: member.group)
         groupsOfMembers[name] = member.group
+        ofUsers.insert(name, of: member.principal.user, in: member.group)
         groups[member.group, default: ConsumerGroup(member.group)].insert(member, named: name, &turn)
         return member.group
     }

@@ -22,8 +22,14 @@ extension Shard {
         return capacityRefusal(of: member)
     }
 
-    /// Why no member can be added, because either the group or this event loop is full; nil if both have room.
+    /// Why no member can be added, because a limit of the user, the group or this event loop is reached; nil if
+    /// all have room.
     private func capacityRefusal(of member: SharingMember) -> Refusal? {
+        if !access.isAdmin(member.principal),
+            let refusal = consumers.groups.ofUsers.refusal(of: member.group, for: member.principal.user)
+        {
+            return refusal
+        }
         guard consumers.groups.hasRoom(in: member.group, for: member.principal.user) else {
             return .presenceLimit(ConsumerLimits.membersPerGroup)
         }

@@ -52,7 +52,7 @@ struct CentrifugoError: Error {
             case .topicUnknown, .tableUnknown: .unknownChannel
             case .notSupported, .notATable, .rowUnknown, .memberUnknown, .scheduleUnknown: .notAvailable
             case .cursorTooOld: .unrecoverablePosition
-            case .subscriptionLimit, .presenceLimit, .groupLimit, .scheduleLimit: .limitExceeded
+            case .subscriptionLimit, .presenceLimit, .groupLimit, .consumerGroupLimit, .scheduleLimit: .limitExceeded
             case .rateLimited, .connectionLimit, .addressLimit, .connectRateLimit, .traceLimit, .queryLimit,
                 .queryShare, .queryQueueLimit, .backupUnderWay, .requestFailed(.allBusy), .requestFailed(.tooMany),
                 .requestFailed(.nodeBusy):

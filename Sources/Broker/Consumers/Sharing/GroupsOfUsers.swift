@@ -1,0 +1,65 @@
+import Model
+
+/// The consumer groups in which each user has members, on any node.
+///
+/// Each group keeps a position in every topic that it matches, and dispatches every message of these topics. The limit
+/// on overlapping groups therefore bounds what one user can add to the cost of a topic or a message.
+struct GroupsOfUsers {
+    private var members: [String: (user: String, group: ConsumerKey)] = [:]
+    private var users: [String: [ConsumerKey: (pattern: Pattern, memberCount: Int)]] = [:]
+
+    /// A filter whose levels are hashed, so that it is cheap to compare with many others.
+    private struct Pattern: Hashable {
+        private static let one = Substring("+").hashValue
+        private static let rest = Substring("#").hashValue
+
+        private let levels: [Int]
+        let isExact: Bool
+
+        init(_ group: ConsumerKey) {
+            guard case .group(let filter, _) = group else { preconditionFailure("members belong to groups") }
+            (levels, isExact) = (filter.text.topicLevels.map(\.hashValue), filter.exact != nil)
+        }
+
+        /// Whether a topic can match both filters.
+        func overlaps(_ other: Pattern) -> Bool {
+            let (one, rest) = (Self.one, Self.rest)
+            for (left, right) in zip(levels, other.levels) {
+                if left == rest || right == rest { return true }
+                guard left == right || left == one || right == one else { return false }
+            }
+            // "a/#" also matches "a".
+            let (shorter, longer) = levels.count < other.levels.count ? (levels, other.levels) : (other.levels, levels)
+            return shorter.count == longer.count || longer[shorter.count] == rest
+        }
+    }
+
+    /// Why a user cannot add a member to a group; nil if the user can.
+    func refusal(of group: ConsumerKey, for user: String) -> Refusal? {
+        guard let own = users[user], own[group] == nil else { return nil }
+        guard own.count < ConsumerLimits.groupsPerUser else {
+            return .consumerGroupLimit(ConsumerLimits.groupsPerUser, isPerTopic: false)
+        }
+        let pattern = Pattern(group)
+        var (wildcards, names) = (0, [Pattern: Int]())
+        for (other, _) in own.values where other.overlaps(pattern) {
+            if other.isExact { names[other, default: 0] += 1 } else { wildcards += 1 }
+        }
+        let limit = ConsumerLimits.overlappingGroupsPerUser
+        return wildcards + (names.values.max() ?? 0) < limit ? nil : .consumerGroupLimit(limit, isPerTopic: true)
+    }
+
+    /// Does nothing if the member is already known.
+    mutating func insert(_ member: String, of user: String, in group: ConsumerKey) {
+        guard members[member] == nil else { return }
+        members[member] = (user, group)
+        users[user, default: [:]][group, default: (Pattern(group), 0)].memberCount += 1
+    }
+
+    mutating func remove(_ member: String) {
+        guard let (user, group) = members.removeValue(forKey: member) else { return }
+        users[user]![group]!.memberCount -= 1
+        if users[user]![group]!.memberCount == 0 { users[user]![group] = nil }
+        if users[user]!.isEmpty { users[user] = nil }
+    }
+}
