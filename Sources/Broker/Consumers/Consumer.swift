@@ -78,6 +78,14 @@ final class Consumer {
         return min(wanted, offered)
     }
 
+    /// Whether this is a group's dispatcher, and the groups have done enough work for the current input.
+    func mustPause(_ turn: Turn) -> Bool { turn.groupBudget <= 0 && key.isGroup }
+
+    /// Counts work towards ``Turn/groupBudget`` if this is a group's dispatcher.
+    func count(steps: Int = 1, _ turn: inout Turn) {
+        if key.isGroup { turn.groupBudget -= steps }
+    }
+
     /// Makes a group's dispatcher try a postponed topic again; all of them if `topic` is nil.
     func resumePostponed(_ topic: TopicName? = nil) {
         window.requeueSetAside(of: topic)

@@ -34,6 +34,8 @@ enum ConsumerLimits {
     static let readAhead = 256
     /// A consumer stops reading when its deliveries in memory reach this size.
     static let windowBytes = 4 << 20
+    /// The initial value of ``Turn/groupBudget``. The groups do the rest of their work after a pause.
+    static let groupStepsPerTurn = 4_096
     /// Once a consumer's record has reached this size, the remaining cursors are left out of it. When the consumer is
     /// resumed, it reads each topic without a cursor from the oldest message.
     static let progressBytes = 1 << 20

@@ -20,9 +20,12 @@ extension Shard {
         var budget = settings.topicsPerTurn
         var hasResumed: Bool
         repeat {
-            while let delivery = consumer.window.next, send(delivery, of: consumer, &turn) {}
-            budget -= 1
-            hasResumed = resumeReadyTopics(of: consumer)
+            while !consumer.mustPause(turn), let delivery = consumer.window.next, send(delivery, of: consumer, &turn) {
+                consumer.count(&turn)
+            }
+            consumer.count(&turn)
+            budget = consumer.mustPause(turn) ? -1 : budget - 1
+            hasResumed = budget >= 0 && resumeReadyTopics(of: consumer)
         } while budget >= 0 && (readBacklog(of: consumer, &turn) || hasResumed)
         if budget < 0 { retry(consumer, after: TopicWork.pause, &turn) }
         if consumer.window.nextTimeout < timeout {
@@ -108,6 +111,7 @@ extension Shard {
 
     func redeliverOverdue(_ consumer: Consumer, _ turn: inout Turn) {
         for delivery in consumer.window.overdueDeliveries(at: turn.now.monotonic) {
+            consumer.count(&turn)
             if let member = delivery.member { consumers.groups[consumer.key]?.unassign(from: member) }
             // Do not requeue a message from a group. The group has the same timeout, and redelivers the message itself.
             if delivery.assignment == nil {

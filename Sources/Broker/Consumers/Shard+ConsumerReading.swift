@@ -12,7 +12,7 @@ extension Shard {
             let isReadable = mayRead(topic, consumer)
             if !consumer.isOpen {
                 consumer.reader.catchUp(in: name)
-            } else if isReadable, consumer.window.room > 0 {
+            } else if isReadable, consumer.window.room > 0, !consumer.mustPause(turn) {
                 consumer.reader.advance(to: topics[topic].delivered, in: name)
                 append(item, to: consumer, &turn)
             } else if isReadable || consumer.key.isGroup {
@@ -55,6 +55,7 @@ extension Shard {
     }
 
     private func append(_ item: Sequenced, to consumer: Consumer, _ turn: inout Turn) {
+        consumer.count(&turn)
         consumer.saves.noteProgress(&turn)
         guard !item.isSilent, let item = visibleForm(of: item, to: consumer), let message = item.record.message else {
             return

@@ -217,6 +217,7 @@ extension Shard {
         let id = ConsumerSubscription.ID(filter)
         guard scan != .start || consumer.subscriptions.isStarting(id) else { return 0 }
         let portion = topics.portion(matching: filter, after: last, limit: limit)
+        consumer.count(steps: portion.count, &turn)
         for name in portion.names {
             guard let topic = topics.index(of: name) else { continue }
             switch scan {

@@ -229,6 +229,9 @@ extension Shard {
 
     func consumerIsDue(_ id: ConsumerID, _ deadline: ConsumerDeadline, _ turn: inout Turn) {
         guard let consumer = consumers[id] else { return }
+        guard !consumer.mustPause(turn) else {
+            return turn.schedule(.consumer(id, deadline), at: turn.now.monotonic + TopicWork.pause)
+        }
         switch deadline {
         case .steps: runSteps(of: consumer, &turn)
         case .retry:
@@ -239,6 +242,7 @@ extension Shard {
         case .save:
             guard !consumer.saves.isInFlight else { return }
             let (snapshot, serial) = consumer.snapshot(isFinal: false)
+            consumer.count(steps: consumer.reader.cursors.count, &turn)
             consumer.saves.started(size: snapshot.progress.count, through: serial, at: turn.now.monotonic)
             turn.send(.save(consumer.key, consumer.address, snapshot), toDirectoryOf: location.origin)
         }

@@ -8,6 +8,9 @@ package struct Turn {
     package private(set) var effects: [ShardEffect] = []
     /// The number of refused requests: in total, and because of the subscription limit.
     private(set) var refusals: (all: UInt64, ofSubscriptions: UInt64) = (0, 0)
+    /// How many more steps the dispatchers of all consumer groups may take for this input. A step reads or assigns one
+    /// message, or visits one topic.
+    var groupBudget = ConsumerLimits.groupStepsPerTurn
     private var agenda = Agenda()
 
     package init(at now: Now) { self.now = now }

@@ -61,6 +61,7 @@ package final class FrontLoop {
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
     /// Whether the processing of `pages` is already scheduled.
     private var arePagesDue = false
+    private var groupInbox = GroupInbox()
     private var presenceInbox = PresenceInbox()
     /// Connections that have postponed some of their input must wait until this time before they process more of it.
     /// NIO reads the sockets only when no task is due, so all these connections must pause at the same time.
@@ -362,8 +363,28 @@ package final class FrontLoop {
         if case .webhooksDone(let fingerprints) = peerMessage {
             webhooks?.run { webhooks, now, _ in webhooks.peerFinished(fingerprints, at: now.monotonic) }
         }
-        shard.route(peerMessage, at: settings.clock(), into: &effects)
-        executeEffects()
+        switch peerMessage {
+        case .consumer(.assigned), .consumer(.returned):
+            groupInbox.append(peerMessage)
+            processGroupMessages()
+        default:
+            shard.route(peerMessage, at: settings.clock(), into: &effects)
+            executeEffects()
+        }
+    }
+
+    private func processGroupMessages() {
+        while let message = groupInbox.next() {
+            let now = settings.clock()
+            turn.startSlice(at: now.monotonic)
+            shard.route(message, at: now, into: &effects)
+            executeEffects()
+            guard groupInbox.count(isTurnOver: turn.end(at: settings.clock().monotonic)) else { continue }
+            pause.then {
+                self.groupInbox.endPause()
+                self.processGroupMessages()
+            }
+        }
     }
 
     func returnUndelivered(_ peerMessage: PeerMessage) {

@@ -189,6 +189,8 @@ extension Shard {
         while let excess = dispatcher.window.removeExcess() {
             for delivery in excess { dispatcher.reader.rewind(before: delivery) }
             dispatcher.saves.noteProgress(&turn)
+            // The search for the excess costs about as much as this many assignments.
+            dispatcher.count(steps: 32, &turn)
         }
     }
 
