@@ -1,0 +1,147 @@
+import Broker
+import Model
+import Testing
+
+@Suite("A consumer group")
+final class ConsumerGroupTests {
+    private let bench = Bench()
+    private var clients: UInt32 = 0
+
+    /// Only `alice` may consume `jobs/alice`, and only `eve` may consume `jobs/eve`.
+    init() {
+        bench.run { [bench] in $0.startQueueGroups(at: bench.now, into: &$1) }
+        for user in ["alice", "eve"] {
+            _ = bench.ledger.createTopic(
+                TopicCreation(
+                    name: topic("jobs/\(user)"), kind: .stream, durability: .disk, owner: user, groups: [],
+                    settings: TopicSettings(permission: .ownerOnly)))
+        }
+        bench.deliver()
+    }
+
+    private func settle() {
+        for _ in 0..<3 {
+            _ = bench.announced()
+            bench.settle()
+            bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
+        }
+        bench.settle()
+    }
+
+    private func open(_ user: String, role: String = "user", window: Int = 64) -> ConnectionID {
+        clients += 1
+        let client = bench.open(clients, Principal(user: user, roles: [role]))
+        let options = ConsumerOptions(name: "\(clients)", resumes: false, expiry: .zero, window: window)
+        bench.send(.consumer(.open(options)), from: client)
+        settle()
+        return client
+    }
+
+    /// Returns the reply.
+    @discardableResult
+    private func join(_ client: ConnectionID, _ text: String = "jobs/+", groups: Range<Int> = 0..<1) -> String {
+        let ids = groups.map { ConsumerSubscription.ID(filter(text), group: "g\($0)") }
+        bench.send(.consumer(.subscribe(ids.map { .init($0, guarantee: .atLeastOnce) })), from: client)
+        settle()
+        return bench.lines(client).first { $0.contains("subscribed") } ?? "no reply"
+    }
+
+    private func member(_ user: String, window: Int = 64) -> ConnectionID {
+        let client = open(user, window: window)
+        join(client)
+        return client
+    }
+
+    private func publish(_ name: String, _ payloads: [String]) {
+        for payload in payloads { bench.publish(name, payload) }
+        bench.deliver()
+        settle()
+    }
+
+    /// Acknowledges messages until no more arrive, and returns their payloads.
+    private func process(_ client: ConnectionID) -> [String] {
+        var payloads: [String] = []
+        while case let lines = bench.lines(client), !lines.isEmpty {
+            for words in lines.map({ $0.split(separator: " ") }) where words[0].hasPrefix("#") {
+                payloads.append(String(words[1]))
+                bench.send(.consumer(.acknowledge(UInt16(words[0].dropFirst())!)), from: client, wantsReply: false)
+            }
+            settle()
+        }
+        return payloads
+    }
+
+    private func numbers(_ count: Int) -> [String] { (0..<count).map { "\($0)" } }
+
+    @Test("serves other topics while a member is busy, and loses or repeats nothing", arguments: [2, 2_000])
+    func busyMember(count: Int) {
+        let (alice, eve) = (member("alice"), member("eve", window: count == 2 ? 1 : 64))
+        publish("jobs/eve", numbers(count))
+        publish("jobs/alice", ["job"])
+        #expect(process(alice) == ["job"])
+        #expect(process(eve) == numbers(count))
+    }
+
+    @Test("serves other topics while hundreds of topics wait for a busy member")
+    func manyWaitingTopics() {
+        let (alice, eve) = (member("alice", window: 8), member("eve"))
+        for name in numbers(400) {
+            bench.create("jobs/\(name)", mask: .ownerOnly)
+            bench.publish("jobs/\(name)", name)
+        }
+        publish("jobs/eve", ["job"])
+        #expect(process(eve) == ["job"])
+        #expect(process(alice).sorted() == numbers(400).sorted())
+    }
+
+    @Test("does not let one user's members fill its window", arguments: [(1_300, 1), (8, 1 << 20)], [false, true])
+    func fullWindow(load: (count: Int, bytes: Int), leaves: Bool) {
+        let alice = member("alice")
+        let others = (0..<17).map { _ in member("eve") }
+        publish("jobs/eve", Array(repeating: String(repeating: "1", count: load.bytes), count: load.count))
+        if leaves { for client in others { bench.close(client) } }
+        settle()
+        publish("jobs/alice", ["job"])
+        #expect(process(alice) == ["job"])
+        guard leaves else { return }
+        let successor = open("eve")
+        bench.send(
+            .consumer(.subscribe([.init(.init(filter("jobs/+"), group: "g0"), guarantee: .atLeastOnce)])),
+            from: successor)
+        settle()
+        #expect(process(successor).count == load.count)
+    }
+
+    @Test(
+        "is refused if its user is in 20 groups that can match the same topic", arguments: ["jobs/eve", "#", "+/eve"])
+    func overlappingGroups(text: String) {
+        let (first, second) = (open("eve"), open("eve"))
+        #expect(!join(first, "jobs/#", groups: 0..<20).contains("failure"))
+        #expect(join(second, text).contains("failure"))
+        #expect(!join(second, "jobs/#").contains("failure"))
+        #expect(!join(second, "other/+").contains("failure"))
+        #expect(!join(open("alice"), "jobs/#", groups: 20..<21).contains("failure"))
+        bench.close(first)
+        settle()
+        #expect(!join(second, text).contains("failure"))
+    }
+
+    @Test("is refused if its user is in 200 groups")
+    func manyGroups() {
+        let members = (0..<3).map { _ in open("eve") }
+        for number in 0..<10 { #expect(!join(members[number % 2], "t\(number)", groups: 0..<20).contains("failure")) }
+        #expect(join(members[2], "another").contains("failure"))
+    }
+
+    @Test("shares a limit on the work for one input with all other groups")
+    func pacing() {
+        let members = (0..<10).map { _ in open("root", role: "admin", window: 1_000) }
+        for (index, client) in members.enumerated() { join(client, "jobs/eve", groups: 10 * index..<10 * index + 10) }
+        for payload in numbers(60) { bench.publish("jobs/eve", payload) }
+        bench.deliver()
+        let first = members.flatMap(bench.lines).count
+        #expect(first <= 4_096)
+        settle()
+        #expect(first + members.flatMap(bench.lines).count == 6_000)
+    }
+}
