@@ -160,8 +160,7 @@ struct PeerMessageTests {
         func lost() -> [String] { bench.left.lost.map { String(decoding: $0.bytes, as: UTF8.self) } }
         // The right node receives nothing more from the left one. It makes no difference whether the left node still
         // receives frames.
-        for (text, returnPolicy) in [("a", .never), ("b", .unsent), ("c", .unconfirmed)] as [(String, ReturnPolicy)]
-        {
+        for (text, returnPolicy) in [("a", .never), ("b", .unsent), ("c", .unconfirmed)] as [(String, ReturnPolicy)] {
             route(text, returnPolicy, at: .milliseconds(10))
         }
         bench.left.frames = []
@@ -169,8 +168,7 @@ struct PeerMessageTests {
         #expect(lost().isEmpty && bench.left.replication.livingPeers.unreachable.isEmpty)
         pass(&bench, from: .milliseconds(1_875), to: .seconds(3), losingRight: true, losingLeft: !isHeard)
         #expect(lost() == ["c"] && bench.left.replication.livingPeers.unreachable == [right])
-        for (text, returnPolicy) in [("d", .never), ("e", .unsent), ("f", .unconfirmed)] as [(String, ReturnPolicy)]
-        {
+        for (text, returnPolicy) in [("d", .never), ("e", .unsent), ("f", .unconfirmed)] as [(String, ReturnPolicy)] {
             route(text, returnPolicy, at: .seconds(3))
         }
         bench.left.frames = []
