@@ -58,10 +58,12 @@ final class ConsumerGroupTests {
         settle()
     }
 
-    /// Acknowledges messages until no more arrive, and returns their payloads.
-    private func process(_ client: ConnectionID) -> [String] {
+    /// Acknowledges messages until no more arrive, or for a number of rounds. Returns their payloads.
+    private func process(_ client: ConnectionID, rounds: Int = .max) -> [String] {
         var payloads: [String] = []
-        while case let lines = bench.lines(client), !lines.isEmpty {
+        for _ in 0..<rounds {
+            let lines = bench.lines(client)
+            if lines.isEmpty { break }
             for words in lines.map({ $0.split(separator: " ") }) where words[0].hasPrefix("#") {
                 payloads.append(String(words[1]))
                 bench.send(.consumer(.acknowledge(UInt16(words[0].dropFirst())!)), from: client, wantsReply: false)
@@ -80,6 +82,18 @@ final class ConsumerGroupTests {
         publish("jobs/alice", ["job"])
         #expect(process(alice) == ["job"])
         #expect(process(eve) == numbers(count))
+    }
+
+    @Test("returns to a postponed topic even if other topics keep all members busy")
+    func noStarvation() {
+        bench.create("jobs/open")
+        let (alice, eve) = (member("alice", window: 1), member("eve", window: 1))
+        publish("jobs/open", ["a", "b"])
+        publish("jobs/alice", ["job"])
+        publish("jobs/open", numbers(50))
+        // Eve has room first, so the group postpones the topic that she may not consume.
+        #expect(process(eve, rounds: 1).count == 1)
+        #expect(process(alice, rounds: 2).last == "job")
     }
 
     @Test("serves other topics while hundreds of topics wait for a busy member")
@@ -124,6 +138,17 @@ final class ConsumerGroupTests {
         bench.close(first)
         settle()
         #expect(!join(second, text).contains("failure"))
+    }
+
+    @Test("is refused if it would keep another group of its user from joining again")
+    func rejoining() {
+        let (wide, narrow) = (open("eve"), open("eve"))
+        #expect(!join(wide, "x/#").contains("failure"))
+        let accepted = (0..<20).count { !join(narrow, "x/\($0)/#").contains("failure") }
+        #expect(accepted == 19)
+        bench.close(wide)
+        settle()
+        #expect(!join(open("eve"), "x/#").contains("failure"))
     }
 
     @Test("is refused if its user is in 200 groups")

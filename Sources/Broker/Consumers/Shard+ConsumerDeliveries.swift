@@ -19,13 +19,16 @@ extension Shard {
         let timeout = consumer.window.nextTimeout
         var budget = settings.topicsPerTurn
         var hasResumed: Bool
+        // Postponed topics go first. Otherwise, a busy topic could take all the room that a member ever has.
+        resumeReadyTopics(of: consumer)
         repeat {
             while !consumer.mustPause(turn), let delivery = consumer.window.next, send(delivery, of: consumer, &turn) {
                 consumer.count(&turn)
             }
             consumer.count(&turn)
             budget = consumer.mustPause(turn) ? -1 : budget - 1
-            hasResumed = budget >= 0 && resumeReadyTopics(of: consumer)
+            let isIdle = !consumer.window.hasQueued && !consumer.reader.isReading
+            hasResumed = budget >= 0 && isIdle && resumeReadyTopics(of: consumer)
         } while budget >= 0 && (readBacklog(of: consumer, &turn) || hasResumed)
         if budget < 0 { retry(consumer, after: TopicWork.pause, &turn) }
         if consumer.window.nextTimeout < timeout {

@@ -32,6 +32,15 @@ struct GroupsOfUsers {
             let (shorter, longer) = levels.count < other.levels.count ? (levels, other.levels) : (other.levels, levels)
             return shorter.count == longer.count || longer[shorter.count] == rest
         }
+
+        /// An upper bound for how many of the filters can match one topic that this filter matches.
+        func countOfOverlapping(_ patterns: [Pattern]) -> Int {
+            var (wildcards, names) = (0, [Pattern: Int]())
+            for other in patterns where other.overlaps(self) {
+                if other.isExact { names[other, default: 0] += 1 } else { wildcards += 1 }
+            }
+            return wildcards + (names.values.max() ?? 0)
+        }
     }
 
     /// Why a user cannot add a member to a group; nil if the user can.
@@ -40,13 +49,13 @@ struct GroupsOfUsers {
         guard own.count < ConsumerLimits.groupsPerUser else {
             return .consumerGroupLimit(ConsumerLimits.groupsPerUser, isPerTopic: false)
         }
-        let pattern = Pattern(group)
-        var (wildcards, names) = (0, [Pattern: Int]())
-        for (other, _) in own.values where other.overlaps(pattern) {
-            if other.isExact { names[other, default: 0] += 1 } else { wildcards += 1 }
-        }
-        let limit = ConsumerLimits.overlappingGroupsPerUser
-        return wildcards + (names.values.max() ?? 0) < limit ? nil : .consumerGroupLimit(limit, isPerTopic: true)
+        let (new, limit) = (Pattern(group), ConsumerLimits.overlappingGroupsPerUser)
+        let all = own.values.map(\.pattern) + [new]
+        // Check the existing wildcards too. One that is over the limit could not rejoin after its member reconnects.
+        let isOver =
+            new.countOfOverlapping(all) > limit
+            || all.contains { !$0.isExact && $0.overlaps(new) && $0.countOfOverlapping(all) > limit }
+        return isOver ? .consumerGroupLimit(limit, isPerTopic: true) : nil
     }
 
     /// Does nothing if the member is already known.

@@ -205,10 +205,9 @@ extension Shard {
     }
 
     /// Resumes postponed topics for which a member has room again. Returns whether there were any.
+    @discardableResult
     func resumeReadyTopics(of dispatcher: Consumer) -> Bool {
-        guard dispatcher.key.isGroup, !dispatcher.window.hasQueued, !dispatcher.reader.isReading,
-            consumers.groups[dispatcher.key]?.hasWaitingTopics == true
-        else { return false }
+        guard dispatcher.key.isGroup, consumers.groups[dispatcher.key]?.hasWaitingTopics == true else { return false }
         let ready = consumers.groups[dispatcher.key]!.removeReadyTopics(avoiding: peers.unreachable.nodes) {
             dispatcher.window.hasRoom(for: $0)
         }
