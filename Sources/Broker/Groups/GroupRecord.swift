@@ -43,8 +43,10 @@ package struct GroupRecord: Equatable {
         self.done = done
     }
 
-    /// Decodes a message of `$groups`. Returns nil if the payload is not a record, or if the group's topic cannot have
-    /// a dead-letter topic.
+    /// Decodes a group's record from a message in the topic `$groups`. Returns nil if the payload is malformed.
+    ///
+    /// Also returns nil if the name of the group's topic is too long. The group needs a dead-letter topic, and `$dead/`
+    /// plus the name must fit into the length limit for topic names.
     init?(_ payload: [UInt8]) {
         guard let view = try? JSONView(parsing: payload), let name = view["topic"]?.string,
             let topic = try? TopicName(name), topic.deadLetters != nil, let group = view["group"]?.string,

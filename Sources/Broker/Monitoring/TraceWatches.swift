@@ -275,8 +275,11 @@ struct TraceWatches {
         reportChecks(receipts.remove(connection), &turn) { _ in nil }
     }
 
-    /// Reports the results of receipt checks, which test whether clients are reading. When a trace is waiting for no
-    /// further checks, the report also says that this loop has answered completely.
+    /// Sends the results of `checks` to the traces that asked for them. Each check tests whether a client is reading
+    /// from its connection.
+    ///
+    /// A trace may be waiting for several checks on this event loop. The report with the last of these results is
+    /// marked as complete.
     private mutating func reportChecks(
         _ checks: [ReceiptChecks.Check], _ turn: inout Turn, event: (ReceiptChecks.Check) -> TraceEvent?
     ) {

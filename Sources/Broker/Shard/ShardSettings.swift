@@ -9,11 +9,11 @@ package struct ShardSettings: Sendable {
     /// The approximate maximum size of the filters of all subscriptions of a connection, in bytes; default 4 MiB. The
     /// filters are checked for every message.
     package var selectorBytesPerConnection = 4_194_304
-    /// The maximum number of cursor entries that the node keeps for one connection; default 100,000. Clients send these
-    /// entries in `since`. About 50,000 of them fit in one message.
+    /// Limits the memory for the cursors that one connection sends in `since`; default 100,000 entries. A cursor has
+    /// one entry for each partition of a topic.
     ///
-    /// Normally, the first 128 entries of each cursor do not count. But a wildcard subscription may have cursors for
-    /// topics that the event loop does not know yet. For those cursors, all entries count.
+    /// Normally, the first 128 entries of a cursor are free, so a cursor with 130 entries counts as 2. The exception is
+    /// a wildcard subscription's cursor for a topic that is not known yet: all its entries count.
     package var pendingCursorEntriesPerConnection = 100_000
     /// The maximum number of pending requests per connection; default 10,000.
     package var pendingRequestsPerConnection = 10_000

@@ -65,7 +65,7 @@ package struct ReplicationCounters: Equatable, Sendable {
     package internal(set) var snapshotsSent: UInt64 = 0
     /// Requests for missing messages of memory topics.
     package internal(set) var fetches: UInt64 = 0
-    /// Gaps in memory topics that were abandoned and reported as lost.
+    /// How often this node stopped waiting for missing messages of an in-memory topic, and reported them as lost.
     package internal(set) var fetchesGivenUp: UInt64 = 0
     /// Requests for records that the log has lost.
     package internal(set) var repairRequests: UInt64 = 0

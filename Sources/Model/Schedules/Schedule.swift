@@ -33,8 +33,8 @@ package struct Schedule: Equatable, Sendable {
     /// The maximum number of schedule ids in use: per cluster, and per non-admin user. After a schedule is removed, its
     /// id still counts for 30 days (``idMemory``).
     package static let (idLimit, userIDLimit) = (100_000, 10_000)
-    /// How long the id of a removed schedule still counts towards the limits on the number of ids: 30 days. The id
-    /// itself can never be used again.
+    /// How long a removed schedule still counts towards ``idLimit`` and ``userIDLimit``: 30 days. Even after this time,
+    /// a new schedule cannot reuse the removed schedule's id.
     package static let idMemory: Duration = .seconds(30 * 86_400)
     /// The limits for schedules.
     package enum Limit: Equatable, Sendable {

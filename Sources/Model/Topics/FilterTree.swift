@@ -57,8 +57,10 @@ package struct FilterTree<Value> {
 
     /// The filters that start with the same levels.
     fileprivate struct Node {
-        /// The filters that end at this tree node. A leaf also holds the filters that have further levels. When a leaf
-        /// has more than `bucketSize` filters, those with further levels move to child nodes.
+        /// The filters that are stored in this tree node. For example, the node for `a/b` stores the filter `a/b/#`.
+        ///
+        /// As long as the node has no children, it also stores longer filters, such as `a/b/+/d`. When the node has
+        /// more than `bucketSize` filters, it creates children and moves the longer filters to them.
         var filters: [TopicFilter: Value] = [:]
         var children: [Substring: Node] = [:]
 

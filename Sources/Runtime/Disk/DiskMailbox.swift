@@ -72,8 +72,8 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         case sometime
         /// Wakes the consumer, unless it is due to wake up soon anyway.
         case soon
-        /// An urgency between ``soon`` and ``now``. It still wakes a consumer that has raised its threshold to ignore
-        /// ``soon``.
+        /// More urgent than ``soon``: wakes the consumer even if the consumer has chosen to sleep through elements with
+        /// the urgency ``soon``.
         case sooner
         /// Always wakes the consumer.
         case now

@@ -159,8 +159,10 @@ package struct AnnouncementProgress {
 }
 
 extension LaneItem {
-    /// The version of this node's presence that the peer has after it applies this item. It is nil if the item is not
-    /// about presence, or if it is not the last part of a presence set.
+    /// Each node sends its peers a versioned list of the clients that are present in topics. Returns the version to
+    /// which this item updates the peer's copy, or nil if the item is not such an update.
+    ///
+    /// A full list can be sent in several parts. Only the last part completes the update, so the others return nil.
     fileprivate var presenceThrough: UInt64? {
         switch self {
         case .presence(let base, let changes): base + UInt64(changes.count)

@@ -89,8 +89,9 @@ extension Log {
     }
 
     private func syncedCheckpoint() -> (SyncTicket, String, [UInt8]) {
-        // Do not clear `isDirectoryDirty` here. Another sync may start now and finish before this one. That sync would
-        // then report everything as durable, so it must sync the directory too.
+        // Unlike `nextSync()`, this method leaves `isDirectoryDirty` set, although its ticket syncs the directory. The
+        // reason is that a regular sync may start later but finish first. If the flag were cleared, the regular sync
+        // would skip the directory. It would then report new files as durable while a crash could still lose them.
         let sync = syncTicket()
         return (sync, Checkpoint.name(of: sync.through), checkpoint(durable: max(durable, sync.location)).encode())
     }
