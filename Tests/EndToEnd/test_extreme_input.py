@@ -32,6 +32,14 @@ def test_a_header_full_of_combining_marks_is_refused(node):
         assert client.recv(100).startswith(b"HTTP/1.1 400")
 
 
+@pytest.mark.parametrize("earlier", ["", "GET /readyz HTTP/1.1\r\nHost: localhost\r\n\r\n"], ids=["first", "second"])
+def test_a_url_full_of_encoded_combining_marks_is_refused(node, earlier):
+    with socket.create_connection(tuple(node.front.split(":")), LIMIT) as client:
+        client.sendall(f"{earlier}GET /{'%CC%81' * 200} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n".encode())
+        answer = client.makefile("rb").read()
+        assert b"HTTP/1.1 400" in answer and b"256 non-ASCII bytes" in answer
+
+
 def deflated(message):
     compressor = zlib.compressobj(wbits=-9)
     return masked(0xC1, (compressor.compress(json.dumps(message).encode()) + compressor.flush(zlib.Z_SYNC_FLUSH))[:-4])

@@ -33,6 +33,15 @@ struct RequestHeadTests {
         #expect(head.asksForWebSocket)
     }
 
+    @Test("limits runs of non-ASCII bytes in the decoded target", arguments: [("/", 256), ("/?q=", 1_024)])
+    func escapes(prefix: String, limit: Int) throws {
+        let marks = String(repeating: "%CC%81", count: limit / 2)
+        #expect(try head("GET \(prefix)\(marks)x\(marks)%20\(marks) HTTP/1.1\r\n\r\n") != nil)
+        #expect(throws: HeadError.targetInvalid(nonASCIILimit: limit)) {
+            try head("GET \(prefix)\(marks)%cc%81 HTTP/1.1\r\n\r\n")
+        }
+    }
+
     @Test("is incomplete while any byte is missing")
     func prefixes() throws {
         let bytes = Array(text.utf8)

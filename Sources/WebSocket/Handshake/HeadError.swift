@@ -4,6 +4,8 @@ package enum HeadError: Error, Equatable, Sendable, CustomStringConvertible {
     case tooLarge(limit: Int)
     /// The first line is not a valid request line or status line.
     case startLineInvalid
+    /// The path or the query encodes more than this many non-ASCII bytes in a row.
+    case targetInvalid(nonASCIILimit: Int)
     /// A header is malformed. `line` counts the header lines from 1.
     case fieldInvalid(line: Int)
 
@@ -12,6 +14,7 @@ package enum HeadError: Error, Equatable, Sendable, CustomStringConvertible {
         switch self {
         case .tooLarge(let limit): "the head has more than \(limit) bytes"
         case .startLineInvalid: "the first line is not one of HTTP/1"
+        case .targetInvalid(let limit): "the URL encodes more than \(limit) non-ASCII bytes in a row"
         case .fieldInvalid(let line): "header line \(line) is not valid"
         }
     }

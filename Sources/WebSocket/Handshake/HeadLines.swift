@@ -51,7 +51,7 @@ struct HeadLines {
 
     /// The maximum number of consecutive non-ASCII bytes in a header. The limit is needed because these bytes could be
     /// combining marks, which Swift compares in quadratic time.
-    private static let nonASCIILimit = 1_024
+    static let nonASCIILimit = 1_024
 
     private static func hasLongNonASCIIRun(_ value: some Sequence<UInt8>) -> Bool {
         var run = 0

@@ -34,7 +34,30 @@ package struct RequestHead: Equatable, Sendable {
                 fields: lines.fields)
         }
         guard let head, head.version == "HTTP/1.1" || head.version == "HTTP/1.0" else { throw .startLineInvalid }
+        try head.checkEscapes()
         return (head, lines.count)
+    }
+
+    /// The maximum number of consecutive non-ASCII bytes in the decoded path. A topic name has at most 255 bytes.
+    private static let pathNonASCIILimit = 256
+
+    /// Refuses a target that decodes to a long run of non-ASCII bytes. These bytes could be combining marks, which
+    /// Swift compares in quadratic time.
+    private func checkEscapes() throws(HeadError) {
+        var (run, limit) = (0, Self.pathNonASCIILimit)
+        // Each of these bytes takes three characters.
+        guard target.utf8.count > 3 * limit else { return }
+        var rest = Array(target.utf8)[...]
+        while let byte = rest.popFirst() {
+            if byte == UInt8(ascii: "?") { limit = HeadLines.nonASCIILimit }
+            guard byte == UInt8(ascii: "%"), rest.first.flatMap(hexadecimalDigit) ?? 0 >= 8 else {
+                run = 0
+                continue
+            }
+            rest = rest.dropFirst(2)
+            run += 1
+            if run > limit { throw .targetInvalid(nonASCIILimit: limit) }
+        }
     }
 
     /// Whether `Upgrade` contains `websocket`.
