@@ -138,7 +138,9 @@ struct CentrifugoReader {
     }
 
     private func value(_ name: String, _ number: UInt64) -> Value? {
-        if let view = members.last(where: { $0.key == name })?.value { return view.isNull ? nil : .json(view) }
+        // Compare the lengths first, because comparing a key full of combining marks is slow.
+        let member = members.last { $0.key.utf8.count == name.utf8.count && $0.key == name }
+        if let view = member?.value { return view.isNull ? nil : .json(view) }
         return records.last { $0.number == number }?.value
     }
 
