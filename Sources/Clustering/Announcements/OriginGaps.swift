@@ -1,6 +1,7 @@
 import Model
 
-/// The gaps in one node's memory topics. They are fetched from the node's ring buffers, one partition at a time.
+/// The messages of memory topics that this node has missed from one peer. It fetches them from the peer's ring buffers,
+/// one partition at a time.
 struct OriginGaps {
     /// The partitions in the order in which they are fetched. The first one is currently being fetched.
     private(set) var queue: ArraySlice<MemoryPartition> = []

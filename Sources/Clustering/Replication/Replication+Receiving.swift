@@ -34,8 +34,8 @@ extension Replication {
     /// Processes the items of a frame in order.
     ///
     /// - Returns: what must be synced before the frame is durable. `sequence` is the last local sequence number of the
-    ///   frame's records, or 0 if the frame has no records. `early` lists records of the peer that were refused because
-    ///   earlier records are missing: for each slot (hash bucket of topics), the last refused position.
+    ///   frame's records, or 0 if the frame has no records. Records that arrived too early were refused, and must be
+    ///   synced later too. `early` has the last such position in each of the peer's journals.
     @discardableResult
     private mutating func applyItems(
         _ items: [LaneItem], on index: LaneIndex, in turn: inout ReplicationTurn

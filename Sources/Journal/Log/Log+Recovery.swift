@@ -6,9 +6,8 @@ extension Log {
     /// After a clean ``close()`` the saved indexes are loaded. Otherwise every segment is read, an unfinished write at
     /// the end is truncated, damaged parts are skipped, and the indexes are rebuilt.
     ///
-    /// - Parameter now: the current time, used to trim ``Recovered/recent``. The log finds the newest message whose
-    ///   time is not after `now`. Messages that are more than one duplicate window older than that message are left
-    ///   out. Pass nil for no age limit.
+    /// - Parameter now: the current time, used to trim ``Recovered/recent``. That list then covers only the
+    ///   period for detecting duplicates, which ends with the last message at or before `now`. Pass nil to keep all.
     package static func open(
         _ storage: any Storage, settings: LogSettings = LogSettings(), at now: WallTime? = nil
     ) throws(LogError) -> (log: Log, recovered: Recovered) {

@@ -33,7 +33,8 @@ package struct Principal: Equatable, Sendable {
     /// not get the rights of the Roost user with the same name.
     package var isForeign: Bool { !delegatedRights.isEmpty }
 
-    /// Whether both principals have the same rights. The expiry and the grants do not matter.
+    /// Whether both principals have the same user, groups, roles and general restrictions. Rights that were granted for
+    /// single topics are not compared, nor is the expiry.
     package func hasRights(of other: Principal) -> Bool {
         (user, groups, roles, narrowing) == (other.user, other.groups, other.roles, other.narrowing)
             && delegatedRights == other.delegatedRights

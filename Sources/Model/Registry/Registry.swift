@@ -8,7 +8,7 @@ package struct Registry: Equatable, Sendable {
     private var forgotten: ForgottenNames?
     /// All known members that were not removed, with the name from their newest record.
     package private(set) var members: [NodeID: Member]
-    /// All members that an operator removed, with the earliest removal record.
+    /// The members that an operator has removed. If a member was removed several times, its earliest record is kept.
     package private(set) var departed: [NodeID: Departure]
     /// All schedules by id, including removed ones.
     package private(set) var schedules: [String: ScheduleEntry] = [:]

@@ -86,7 +86,8 @@ package enum RowEvent: String, Sendable {
 package struct RowDraft: Sendable {
     /// How the row's readers change.
     package enum Readers: Sendable {
-        /// Keep the readers of the previous version. A new row can be read by everybody who may read the table.
+        /// Keep the readers of the previous version. If there is no previous version, everybody who may read the table
+        /// can read the row.
         case kept
         /// Set these readers; nil for everybody who may read the table.
         case changed(RowReaders?)

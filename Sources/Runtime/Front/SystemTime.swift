@@ -35,7 +35,7 @@ final class SystemCalendar: Sendable {
     private let deviationInMilliseconds = Atomic<Int64>(0)
     private let calendar: Mutex<Calendar>
 
-    /// The largest difference from the system clock, in milliseconds, that does not count as a jump. Up to this
+    /// The system clock may differ from the expected time by this many milliseconds. More counts as a jump. Up to this
     /// difference, the time is read without the lock.
     private static let drift: Int64 = 250
 

@@ -184,7 +184,7 @@ struct ConsumerGroup {
 
     // MARK: Postponed topics
 
-    /// A postponed topic waits for members with at most this many different rights.
+    /// Members with equal rights form one class. A postponed topic waits for at most this many classes of members.
     private static let awaitedRights = 8
 
     var hasWaitingTopics: Bool { !waiting.isEmpty }

@@ -69,8 +69,7 @@ package struct ReceiveWindow {
 
     /// Reports that everything up to a local sequence number is synced on this node.
     ///
-    /// - Parameter position: returns the last synced position in a slot (hash bucket of topics), for the records of the
-    ///   peer's current process.
+    /// - Parameter position: returns how far this node has synced one of the peer's current journals.
     package mutating func synced(through sequence: UInt64, position: (Slot) -> UInt64) {
         guard let first = unsynced.first, first.sequence <= sequence else { return }
         let done = unsynced.prefix { frame in

@@ -67,7 +67,7 @@ package struct EndedRunAgreement {
 
     /// Stores, for each node, the newest ended run (past process) that the peers agree on.
     ///
-    /// - Parameter sequence: the local sequence number up to which these runs are synced on this node.
+    /// - Parameter sequence: this node has synced the records of these runs up to this local sequence number.
     /// - Returns: whether ``runs`` has changed.
     package mutating func update(_ ended: [NodeID: Epoch], through sequence: UInt64) -> Bool {
         let complete = compared?.isComplete == true ? ended : runs.complete
