@@ -112,9 +112,8 @@ let package = Package(
         .testTarget(
             name: "JournalTests", dependencies: ["Journal", "Model", "Runtime", "Simulator"],
             swiftSettings: quickToCompile),
-        .testTarget(
-            name: "ClusteringTests", dependencies: ["Clustering", "Journal", "Model"], swiftSettings: quickToCompile),
-        .testTarget(name: "BrokerTests", dependencies: ["Broker", "JSON", "Model"], swiftSettings: quickToCompile),
+        .testTarget(name: "ClusteringTests", dependencies: ["Clustering", "Journal", "Model"]),
+        .testTarget(name: "BrokerTests", dependencies: ["Broker", "JSON", "Model"]),
         .testTarget(
             name: "DialectsTests", dependencies: ["Broker", "Dialects", "JSON", "Model"], swiftSettings: quickToCompile),
         .testTarget(name: "SimulationTests", dependencies: ["Model", "Simulator"]),
