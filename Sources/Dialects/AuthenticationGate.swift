@@ -11,6 +11,8 @@ package struct AuthenticationGate: Sendable {
     package static let messageLimit = 20_480
     /// The maximum total size of the text messages that a client sends before it authenticates: 256 KiB.
     package static let totalLimit = 262_144
+    /// A shorter message counts as this many bytes towards ``totalLimit``, because even an empty message needs a reply.
+    package static let minimumMessageCost = 64
     /// A gate that lets all messages pass. It is for protocols that check authentication themselves. The size limits
     /// still apply.
     static let open = AuthenticationGate(key: "", allowed: [])

@@ -53,6 +53,14 @@ def test_a_client_without_a_token_cannot_send_without_end(guarded):
                 client.recv(LIMIT)
 
 
+def test_a_client_without_a_token_cannot_send_empty_messages_without_end(guarded):
+    with connect(f"{guarded.url}/live", max_queue=None) as client:
+        client.socket.sendall(masked(0x81, b"") * 4_097)
+        with pytest.raises(ConnectionClosed, match="all messages together"):
+            while True:
+                client.recv(LIMIT)
+
+
 def test_messages_that_inflate_over_several_turns_keep_their_order(node, topic):
     with live(node) as reader, connect(f"{node.url}/live", compression="deflate") as writer:
         reader.create(topic)

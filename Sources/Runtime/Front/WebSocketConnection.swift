@@ -182,7 +182,7 @@ final class WebSocketConnection: DuplexConnection {
     /// Counts the bytes of a message from an unauthenticated client. If the total exceeds the limit, closes the
     /// connection and returns false.
     private func countBeforeAuthentication(_ message: [UInt8]) -> Bool {
-        unauthenticatedBytes += message.count
+        unauthenticatedBytes += max(message.count, AuthenticationGate.minimumMessageCost)
         let limit = AuthenticationGate.totalLimit
         guard unauthenticatedBytes > limit else { return true }
         close(.policyViolation, "authenticate first: until then all messages together may have at most \(limit) bytes")
