@@ -230,7 +230,7 @@ def test_a_cursor_includes_only_messages_that_were_read(node, topic):
 
 
 def test_a_slow_reader_gets_everything_with_a_bounded_buffer(node, topic, monkeypatch):
-    monkeypatch.setattr(inbox, "MESSAGES", 1_000)
+    monkeypatch.setattr(inbox, "MAX_MESSAGES", 1_000)
     count = 6_000
 
     async def main():
