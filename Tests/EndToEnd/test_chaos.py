@@ -287,6 +287,17 @@ def test_the_check_of_tables_finds_different_rows_wrong_views_and_lost_versions(
     assert "never told of the last changes" in broken(Tables(), record, rows)
 
 
+def test_the_check_of_tables_accepts_a_view_with_a_version_that_a_crash_has_lost(followed):
+    record, rows = followed
+    lines = record.others["table-follower-0"]
+    lines.insert(-1, {"what": "row", "key": "a", "revision": 3, "value": "lost", "partition": "other", "offset": 1})
+    lines[-1]["rows"]["a"] = "lost"
+    assert broken(Tables(), record, rows) == ""
+    for versions in rows.values():
+        versions["a"] = [3, "written after the crash"]
+    assert "table-follower-0 sees 1 rows" in broken(Tables(), record, rows)
+
+
 @pytest.fixture
 def worked():
     """A job that was delivered once and acknowledged."""

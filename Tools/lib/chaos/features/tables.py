@@ -137,9 +137,18 @@ def _same_views(record, said):
         view = lines[-1]
         if not view["is_level"]:
             yield Violation(f"{name} was never told of the last changes of {TABLE}")
-        differing = _differing(rows, view["rows"])
+        differing = _differing(rows | _lost_versions(lines, versions), view["rows"])
         if differing:
             yield Violation(f"{name} sees {len(differing)} rows of {TABLE} otherwise than {node}: {some(differing)}")
+
+
+def _lost_versions(lines, versions):
+    """The rows of which a subscriber last received a higher revision than the nodes have: {key: value}.
+
+    A node delivers a version before it is on any disk, so a crash can lose it. The subscriber then keeps that version,
+    as the page Tables says. `_newest_kept` checks that no such version was acknowledged as durable."""
+    last = {each["key"]: each for each in lines if each["what"] == "row"}
+    return {key: each["value"] for key, each in last.items() if each["revision"] > versions.get(key, [0])[0]}
 
 
 def _differing(left, right):
