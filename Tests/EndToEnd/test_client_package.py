@@ -13,7 +13,7 @@ from javascript import FIXTURES, MODULES, Program, needs_chromium, needs_node, n
 
 # The size in bytes that the client's README states: bundled and minified by esbuild with its default settings.
 SIZE_LIMIT = 21_308
-# The goal for the download: see Decisions/ClientSize.md in the documentation.
+# The limit for the compressed bundle: see Decisions/ClientSize.md in the documentation.
 GZIP_LIMIT = 10_000
 
 needs_esbuild = pytest.mark.skipif(shutil.which("esbuild") is None, reason="esbuild is missing (Debian: esbuild)")
