@@ -61,16 +61,17 @@ def eventually(what, check, limit=AGREE_LIMIT):
 # The ports are below 32768, so the system does not use them for outgoing connections. Each port is used only once.
 _ports = itertools.chain(random.SystemRandom().sample(range(20_000, 32_000), 11_000))
 # A lock file with one byte per port. The test process keeps the byte locked until it exits, so a node can restart on
-# the same port while other tests run.
+# the same port while other tests run. All processes must use the same file, so its path ignores TMPDIR.
+_LOCKS = f"/tmp/roost-test-ports-{os.getuid()}"
 _taken = None
+_given = set()
 
 
 def _take(port):
     """Tries to reserve a port for this process. Returns False if another test process has reserved it."""
     global _taken
     if _taken is None:
-        path = Path(tempfile.gettempdir()) / f"roost-test-ports-{os.getuid()}"
-        _taken = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        _taken = os.open(_LOCKS, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.lockf(_taken, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
     except OSError:
@@ -78,18 +79,25 @@ def _take(port):
     return True
 
 
-def free_port():
-    """A port that neither TCP nor UDP uses, and that no other test process has reserved."""
+def _is_unused(port):
+    try:
+        for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
+            with socket.socket(socket.AF_INET, kind) as probe:
+                probe.bind(("127.0.0.1", port))
+    except OSError:
+        return False
+    return True
+
+
+def free_port(*offsets):
+    """A port that neither TCP nor UDP uses, and that no other test process has reserved.
+
+    For a program that derives further ports from the given one, `offsets` reserves these ports too."""
     for port in _ports:
-        if not _take(port):
-            continue
-        try:
-            for kind in (socket.SOCK_STREAM, socket.SOCK_DGRAM):
-                with socket.socket(socket.AF_INET, kind) as probe:
-                    probe.bind(("127.0.0.1", port))
-        except OSError:
-            continue
-        return port
+        wanted = [port + offset for offset in (0, *offsets)]
+        if all(each < 32_768 and each not in _given and _take(each) and _is_unused(each) for each in wanted):
+            _given.update(wanted)
+            return port
     raise RuntimeError("no port is free")
 
 

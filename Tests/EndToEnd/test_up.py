@@ -29,10 +29,8 @@ def up(checkout, *words):
 
 def start(checkout, *words):
     """Starts one node on free ports. Returns the output and the first port."""
-    while (port := free_port()) > 30_000:
-        pass
-    result = up(checkout, "--nodes", "1", "--port", str(port), "--detach", *words)
-    return start(checkout, *words) if "is in use by another program" in result.stderr else (output_of(result), port)
+    port = free_port(1000, 2000)
+    return output_of(up(checkout, "--nodes", "1", "--port", str(port), "--detach", *words)), port
 
 
 def test_up_runs_the_given_program(checkout):
