@@ -119,7 +119,7 @@ struct RegistryTests {
         }
     }
 
-    @Test("keeps the owner of the earliest creation, in any order of arrival")
+    @Test("keeps the owner and the settings of the earliest creation, in any order of arrival")
     func rivals() throws {
         let name = try TopicName("shared")
         let (first, second) = (
@@ -129,14 +129,37 @@ struct RegistryTests {
         func creation(_ owner: String) -> TopicChange {
             .created(
                 name, generation: 1, kind: .stream, durability: .disk, owner: owner, groups: [],
-                settings: TopicSettings())
+                settings: TopicSettings(permission: owner == "early" ? .ownerOnly : .standard))
         }
         let changes = [
             (creation("late"), Stamp(time: HybridTime(milliseconds: 9), origin: first)),
             (creation("early"), Stamp(time: HybridTime(milliseconds: 8), origin: second)),
         ]
-        #expect(Self.merged(changes).topic(name)?.owner == "early")
-        #expect(Self.merged(changes.reversed()).topic(name)?.owner == "early")
+        for order in [changes, changes.reversed()] {
+            #expect(Self.merged(order).topic(name)?.owner == "early")
+            #expect(Self.merged(order).topic(name)?.settings.permission == .ownerOnly)
+        }
+    }
+
+    @Test("keeps a private topic private while it receives the records of a snapshot")
+    func snapshotOfPrivateTopic() throws {
+        let name = try TopicName("vault")
+        let origin = Origin(node: NodeID(rawValue: 1), epoch: Epoch(rawValue: 1))
+        let first = TopicSettings(permission: .ownerOnly)
+        let second = TopicSettings(retention: Retention(messages: 5), permission: .ownerOnly)
+        var entry = TopicEntry(name: name)
+        entry.merge(
+            .created(name, generation: 1, kind: .stream, durability: .disk, owner: "ann", groups: [], settings: first),
+            stamp: Stamp(time: HybridTime(milliseconds: 1), origin: origin))
+        entry.merge(
+            .changed(name, generation: 1, revision: 1, settings: second),
+            stamp: Stamp(time: HybridTime(milliseconds: 2), origin: origin))
+        var copy = TopicEntry(name: name)
+        for (change, stamp) in entry.snapshotChanges {
+            copy.merge(change, stamp: stamp)
+            #expect(copy.live?.settings.permission == .ownerOnly)
+        }
+        #expect(copy == entry)
     }
 
     @Test("refuses generations and revisions after the last possible one")

@@ -2,8 +2,8 @@
 /// same state.
 ///
 /// Deleting a generation also deletes all earlier ones. If several nodes create the same generation, the creation with
-/// the earliest (time, origin) determines the owner, kind and durability. If several nodes change the settings, the
-/// change with the highest (revision, time, origin) wins.
+/// the earliest (time, origin) determines the owner, kind, durability and first settings. If several nodes change the
+/// settings, the change with the highest (revision, time, origin) wins.
 package struct TopicEntry: Equatable, Sendable {
     private var storage: Storage
 
@@ -93,7 +93,9 @@ package struct TopicEntry: Equatable, Sendable {
         }
         for generation in generations {
             if let creation = generation.creation {
-                let settings = generation.settings.flatMap { $0.stamp == creation.stamp ? $0.value : nil }
+                // If the settings have changed, the first ones are no longer known. The creation then has the current
+                // ones, so that a private topic is also private until the receiver gets the change.
+                let settings = generation.settings?.value
                 changes.append(
                     (
                         .created(
@@ -102,7 +104,7 @@ package struct TopicEntry: Equatable, Sendable {
                         creation.stamp
                     ))
             }
-            if let settings = generation.settings, settings.stamp != generation.creation?.stamp {
+            if let settings = generation.change {
                 changes.append(
                     (
                         .changed(
@@ -192,11 +194,15 @@ extension TopicEntry.Generation {
             creator: creation.stamp.origin, settings: settings.value)
     }
 
+    /// The winning change of the settings; nil if the topic still has the settings of its creation.
+    fileprivate var change: TopicEntry.Settings? { settings?.stamp == creation?.stamp ? nil : settings }
+
     fileprivate mutating func merge(_ other: Self) {
-        if let new = other.creation, creation.map({ new.stamp < $0.stamp }) ?? true { creation = new }
-        if let new = other.settings, settings.map({ ($0.revision, $0.stamp) < (new.revision, new.stamp) }) ?? true {
-            settings = new
+        let newest = [change, other.change].compactMap { $0 }.max { ($0.revision, $0.stamp) < ($1.revision, $1.stamp) }
+        if let new = other.creation, creation.map({ new.stamp < $0.stamp }) ?? true {
+            (creation, settings) = (new, other.settings)
         }
+        if let newest { settings = newest }
     }
 }
 
