@@ -25,12 +25,20 @@ package protocol Ledger: AnyObject {
     func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal>
 
     /// Changes a topic's settings. The change goes through the node's sequencer, which orders all writes.
-    func changeTopic(_ name: TopicName, retention: Retention?, permission: PermissionMask?) -> Result<
-        TopicWrite, Refusal
-    >
+    ///
+    /// - Parameter known: the definition against which the client's permission was checked. The change is refused if the
+    ///   topic's permissions differ by now. With nil, the change is unconditional.
+    func changeTopic(
+        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?
+    ) -> Result<TopicWrite, Refusal>
 
     /// Deletes a topic. The deletion goes through the node's sequencer, which orders all writes.
-    func destroyTopic(_ name: TopicName) -> Result<TopicWrite, Refusal>
+    ///
+    /// - Parameter known: as for ``changeTopic(_:retention:permission:authorizedBy:)``.
+    func destroyTopic(_ name: TopicName, authorizedBy known: TopicDefinition?) -> Result<TopicWrite, Refusal>
+
+    /// The position of the last registry record that this node has from `origin`; 0 if it has none.
+    func registryPosition(of origin: Origin) -> UInt64
 
     /// Runs deferred work. The event loop calls this at the end of each iteration, after it has sent its deliveries.
     func endTurn()
@@ -55,6 +63,21 @@ package protocol Ledger: AnyObject {
 extension Ledger {
     /// The default for ledgers without a cluster.
     package var memberCount: Int { 1 }
+
+    /// The default for ledgers without a cluster.
+    package func registryPosition(of origin: Origin) -> UInt64 { 0 }
+
+    /// Changes a topic's settings unconditionally.
+    package func changeTopic(
+        _ name: TopicName, retention: Retention?, permission: PermissionMask?
+    ) -> Result<TopicWrite, Refusal> {
+        changeTopic(name, retention: retention, permission: permission, authorizedBy: nil)
+    }
+
+    /// Deletes a topic unconditionally.
+    package func destroyTopic(_ name: TopicName) -> Result<TopicWrite, Refusal> {
+        destroyTopic(name, authorizedBy: nil)
+    }
 
     /// The default for ledgers that do not remember deleted topics.
     package func deletedGeneration(of name: TopicName) -> UInt32 { 0 }

@@ -15,7 +15,10 @@ final class TestLedger: Ledger {
     /// Why topics cannot be created; nil if they can.
     var creationTrouble: Refusal?
     var memberCount = 1
+    /// Runs just before a topic is changed or deleted, as another event loop could.
+    var beforeChange = {}
     private var taken = 0
+    private var registryPositions: [Origin: UInt64] = [:]
     private var heads: [TopicName: Cursor] = [:]
     private var places: [TopicName: [Partition: [UInt64: UInt64]]] = [:]
     private var known: [RepeatKey: Receipt] = [:]
@@ -109,9 +112,11 @@ final class TestLedger: Ledger {
     }
 
     func changeTopic(
-        _ name: TopicName, retention: Retention?, permission: PermissionMask?
+        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?
     ) -> Result<TopicWrite, Refusal> {
+        beforeChange()
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown(name)) }
+        guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.changedConcurrently(name)) }
         var settings = topic.settings
         if let retention { settings.retention = retention }
         if let permission { settings.permission = permission }
@@ -119,8 +124,10 @@ final class TestLedger: Ledger {
         return write(.changed(name, generation: topic.generation, revision: revision, settings: settings))
     }
 
-    func destroyTopic(_ name: TopicName) -> Result<TopicWrite, Refusal> {
+    func destroyTopic(_ name: TopicName, authorizedBy known: TopicDefinition?) -> Result<TopicWrite, Refusal> {
+        beforeChange()
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown(name)) }
+        guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.changedConcurrently(name)) }
         return write(.destroyed(name, generation: topic.generation))
     }
 
@@ -135,6 +142,20 @@ final class TestLedger: Ledger {
             groups: [], settings: TopicSettings())
         let transition = registry.merge(change, stamp: Stamp(time: HybridTime(milliseconds: 1), origin: peer))
         append(peer, .topic(change), transition: transition)
+    }
+
+    func registryPosition(of origin: Origin) -> UInt64 { registryPositions[origin] ?? 0 }
+
+    /// Receives the changes to topics that another node has written.
+    func replicate(from peer: TestLedger) {
+        for record in peer.records.map(\.record) where record.origin == peer.home {
+            guard case .topic(let change) = record.body, record.position > registryPosition(of: peer.home) else {
+                continue
+            }
+            let transition = registry.merge(change, stamp: Stamp(time: record.time, origin: record.origin))
+            records.append(Sequenced(sequence: sequence + 1, record: record, transition: transition))
+            registryPositions[peer.home] = record.position
+        }
     }
 
     func drainMailbox() -> [Sequenced] {
@@ -205,6 +226,7 @@ final class TestLedger: Ledger {
         clock += 1
         let transition = registry.merge(change, stamp: Stamp(time: HybridTime(milliseconds: clock), origin: home))
         let item = append(home, .topic(change), transition: transition)
+        registryPositions[home] = item.record.position
         guard let definition = registry.topic(change.name) ?? before else {
             return .failure(.topicUnknown(change.name))
         }

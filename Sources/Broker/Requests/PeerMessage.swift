@@ -31,6 +31,9 @@ package enum PeerMessage: Sendable {
     /// Asks every event loop of a node to count its clients.
     case census(RequestID)
     case counted(CensusReport)
+    /// Asks whether a node has the sender's changes to the registry.
+    indirect case registryProbe(RegistryProbe)
+    indirect case registryProgress(RegistryProgress)
     /// Reports which webhook events are done, so that no other node sends them. The values are the events'
     /// fingerprints.
     case webhooksDone([UInt64])
@@ -49,7 +52,7 @@ package enum PeerMessage: Sendable {
         case .consumer(.inquiry), .consumer(.assigned): .unconfirmed
         case .consumer, .directory: .never
         case .numbering, .instruction, .census, .counted: .never
-        case .webhooksDone: .never
+        case .webhooksDone, .registryProbe, .registryProgress: .never
         case .work(let work): work.key.acknowledges ? .unconfirmed : .unsent
         case .reply, .failed, .unanswered, .withdrawn, .deliveryAcknowledged, .deliveryDeclined, .ackTimedOut, .trace,
             .traced,
@@ -65,6 +68,7 @@ package enum PeerMessage: Sendable {
         case .users: WireVersions.users
         case .numbering, .instruction, .census, .counted: WireVersions.contentTypes
         case .webhooksDone: WireVersions.occupancy
+        case .registryProbe, .registryProgress: WireVersions.topicConfirmations
         default: WireVersions.peerMessages
         }
     }
@@ -192,6 +196,12 @@ extension PeerMessage {
         case .counted(let report):
             writer.u8(53)
             report.encode(into: &writer)
+        case .registryProbe(let probe):
+            writer.u8(70)
+            probe.encode(into: &writer)
+        case .registryProgress(let progress):
+            writer.u8(71)
+            progress.encode(into: &writer)
         case .webhooksDone(let fingerprints):
             writer.u8(60)
             for fingerprint in fingerprints { writer.u64(fingerprint) }
@@ -259,6 +269,8 @@ extension PeerMessage {
             var fingerprints: [UInt64] = []
             while !reader.isAtEnd { fingerprints.append(try reader.u64()) }
             self = .webhooksDone(fingerprints)
+        case 70: self = .registryProbe(try RegistryProbe(from: &reader))
+        case 71: self = .registryProgress(try RegistryProgress(from: &reader))
         case let kind: throw .invalid("peer message kind \(kind)")
         }
         try reader.requireEnd()

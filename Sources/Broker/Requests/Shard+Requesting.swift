@@ -92,6 +92,10 @@ extension Shard {
         case .instruction(let instruction): carryOut(instruction, &turn)
         case .census(let id): answerCensus(id, &turn)
         case .counted(let report): monitoring.censusReported(report, &sessions, &turn)
+        case .registryProbe(let probe):
+            let progress = probe.answer(from: ledger)
+            turn.emit(.peerMessage(.registryProgress(progress), to: probe.id.origin.node, loop: probe.id.loop))
+        case .registryProgress(let progress): topics.confirmations.receive(progress, &turn)
         case .webhooksDone: break  // The front sends webhooks.
         case .trace(let order): monitoring.watches.watch(order, view, &turn)
         case .traced(let report): monitoring.traces.collect(report, view, &turn)
@@ -109,7 +113,8 @@ extension Shard {
         case .consumer(let message): lost(message, &turn)
         case .directory: break
         case .work(let work): groups.declined(work.id, by: work.session, &topics, &turn)
-        case .webhooksDone: break
+        case .registryProbe(let probe): topics.confirmations.lost(probe, &turn)
+        case .webhooksDone, .registryProgress: break
         case .reply(let id, _, _, let session): requests.replyLost(id, from: session, sessions, &turn)
         case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)
         case .numbering, .instruction, .census, .counted: break

@@ -101,6 +101,8 @@ package final class Shard {
         indirect case consumerGroup(ConsumerKey)
         indirect case directory(DirectoryDeadline)
         case topicWork
+        /// A round of ``TopicConfirmations`` begins, probes the peers again, or ends.
+        case topicConfirmations
         /// It is time to renew the requests for trace events (``TraceOrder``), and to report missing messages.
         case traces
         /// A request for trace events (``TraceOrder``) expires because it was not renewed.
@@ -284,6 +286,7 @@ package final class Shard {
             case .expiry(let time): expire(at: time, &turn)
             case .cutOff(let node): endCutOffRequests(at: node, &turn)
             case .topicWork: workOnTopics(&turn)
+            case .topicConfirmations: confirmTopicWrites(&turn)
             case .groups: groupsAreDue(&turn)
             case .consumer(let id, let deadline): consumerIsDue(id, deadline, &turn)
             case .consumerGroup(let key): placeDispatcher(of: key, &turn)

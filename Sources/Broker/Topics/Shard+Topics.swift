@@ -74,8 +74,8 @@ extension Shard {
         _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex, _ turn: inout Turn
     ) {
         let action = AuditedAction(.deleteTopic, on: name.text)
-        guard authorize(action, name, reference, sessionIndex, &turn) != nil else { return }
-        let result = ledger.destroyTopic(name)
+        guard let topic = authorize(action, name, reference, sessionIndex, &turn) else { return }
+        let result = ledger.destroyTopic(name, authorizedBy: topics[topic].definition)
         // Delete the topic's dead letters too. Otherwise, a user who later creates a topic with the same name could
         // read the old dead letters.
         if case .success = result, let letters = name.deadLetters { _ = ledger.destroyTopic(letters) }
@@ -99,7 +99,8 @@ extension Shard {
         if let refusal = retention.flatMap(Self.retentionRefusal) {
             return turn.refuse(refusal, sessions[sessionIndex].connection, reference)
         }
-        let result = ledger.changeTopic(name, retention: retention, permission: permission)
+        let result = ledger.changeTopic(
+            name, retention: retention, permission: permission, authorizedBy: topics[topic].definition)
         auditAndAcknowledge(action, result, reference, sessionIndex, &turn) { .topicChanged($0) }
     }
 
@@ -246,6 +247,8 @@ extension Shard {
         _ action: AuditedAction, _ name: TopicName, _ reference: RequestReference, _ sessionIndex: SessionIndex,
         _ turn: inout Turn
     ) -> TopicIndex? {
+        // Another loop or a peer may just have changed who manages the topic.
+        deliver(ledger.drainMailbox(), &turn)
         switch find(name, toDo: .manage, sessionIndex, &turn) {
         case .success(let topic): return topic
         case .failure(let refusal):
@@ -330,7 +333,8 @@ extension Shard {
     private static let tableRetention = Refusal.notSupported(
         "a table keeps the newest version of each row, and nothing else: leave \"retention\" out")
 
-    /// Records the action in the audit log, and sends the reply when the write is on disk.
+    /// Records the action in the audit log, and sends the reply when the peers have confirmed the write and it is
+    /// on disk.
     private func auditAndAcknowledge(
         _ action: AuditedAction, _ result: Result<TopicWrite, Refusal>, _ reference: RequestReference,
         _ sessionIndex: SessionIndex, _ turn: inout Turn, reply: (TopicDefinition) -> Reply
@@ -343,11 +347,36 @@ extension Shard {
             // before the reply.
             record(action, sessionIndex, &turn)
             sessions[sessionIndex].deferReply()
-            awaitDurability(
-                .stored, write.sequence, .reply(reply(write.definition)), connection, reference, &turn)
+            let pending = TopicConfirmations.Write(
+                reply: reply(write.definition), topic: write, connection: connection, reference: reference)
+            if topics.confirmations.isEmpty, peers.reachable.isEmpty {
+                acknowledge(pending, &turn)
+            } else {
+                topics.confirmations.append(pending, &turn)
+            }
         }
         // Process the records in the mailbox even after a failure. The failure may be caused by a topic change that
         // this loop has not applied yet.
         deliver(ledger.drainMailbox(), &turn)
+    }
+
+    /// Answers the requests whose writes the peers have confirmed.
+    func confirmTopicWrites(_ turn: inout Turn) {
+        let confirmed = topics.confirmations.advance(on: location.loop, peers, ledger, &turn)
+        if !confirmed.isEmpty { deliver(ledger.drainMailbox(), &turn) }
+        for write in confirmed {
+            let actual = topics[write.topic.definition.name]?.definition
+            if let refusal = topics.confirmations.complete(write, actual: actual) {
+                guard let sessionIndex = sessions.index(of: write.connection) else { continue }
+                sessions[sessionIndex].completeDeferredReply()
+                turn.refuse(refusal, write.connection, write.reference)
+            } else {
+                acknowledge(write, &turn)
+            }
+        }
+    }
+
+    private func acknowledge(_ write: TopicConfirmations.Write, _ turn: inout Turn) {
+        awaitDurability(.stored, write.topic.sequence, .reply(write.reply), write.connection, write.reference, &turn)
     }
 }

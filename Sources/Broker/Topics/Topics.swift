@@ -26,6 +26,8 @@ package struct Topics {
     private var listCount: UInt32 = 0
     /// The last local sequence number that this loop has delivered.
     package var deliveredThrough: UInt64
+    /// The changes to topics that wait for the confirmation of the peers.
+    var confirmations = TopicConfirmations()
 
     package init(deliveredThrough: UInt64 = 0) { self.deliveredThrough = deliveredThrough }
 

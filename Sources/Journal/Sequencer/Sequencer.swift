@@ -173,11 +173,14 @@ package struct Sequencer: Sendable {
     }
 
     /// Sequences new settings of a topic. A setting that is nil stays as it is.
+    ///
+    /// - Parameter known: if not nil, the change is refused unless the topic still has these permissions.
     package mutating func change(
-        _ name: TopicName, retention: Retention?, permission: PermissionMask?, at wall: WallTime,
-        into batch: inout [Sequenced]
+        _ name: TopicName, retention: Retention?, permission: PermissionMask?,
+        authorizedBy known: TopicDefinition? = nil, at wall: WallTime, into batch: inout [Sequenced]
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard let entry = registry.entries[name], let topic = entry.live else { return .failure(.topicUnknown) }
+        guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
         let settings = TopicSettings(
             retention: retention ?? topic.settings.retention, permission: permission ?? topic.settings.permission)
         return write(
@@ -186,10 +189,13 @@ package struct Sequencer: Sendable {
     }
 
     /// Sequences the deletion of a topic. Returns its last definition.
+    ///
+    /// - Parameter known: if not nil, the deletion is refused unless the topic still has these permissions.
     package mutating func destroy(
-        _ name: TopicName, at wall: WallTime, into batch: inout [Sequenced]
+        _ name: TopicName, authorizedBy known: TopicDefinition? = nil, at wall: WallTime, into batch: inout [Sequenced]
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown) }
+        guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
         return write(.destroyed(name, generation: topic.generation), at: wall, into: &batch).map { _ in topic }
     }
 

@@ -4,6 +4,8 @@ import Model
 package enum SequencerRefusal: Error, Equatable, Sendable {
     case topicUnknown
     case topicExists
+    /// The topic's permissions have changed since the caller checked them.
+    case topicChanged
     /// The topic is a table, but the message is not a row.
     case notAStream
     /// The table's permissions, or the row's list of allowed readers, forbid this change.

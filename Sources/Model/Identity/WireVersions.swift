@@ -11,6 +11,7 @@
 /// - Version 7: the names of deleted topics can be replaced by fingerprints; nodes report who is connected to them.
 /// - Version 8: a frame can signal that no publisher is waiting for its records.
 /// - Version 9: content types and headers of messages.
+/// - Version 10: nodes confirm each other's changes to topics.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -18,7 +19,7 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package let highest: UInt8
 
     /// The versions that this build supports.
-    package static let spoken = WireVersions(2...9)
+    package static let spoken = WireVersions(2...10)
     /// The first version with presence.
     package static let presence: UInt8 = 3
     /// The first version in which presence includes the subscriber counts of topics.
@@ -50,6 +51,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let consumers: UInt8 = 9
     /// The first version in which a message can have a content type and headers.
     package static let contentTypes: UInt8 = 9
+    /// The first version in which nodes confirm each other's changes to topics.
+    package static let topicConfirmations: UInt8 = 10
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

@@ -60,6 +60,12 @@ package final class TopicDefinition: Equatable, Sendable {
                 && left.created == right.created && left.creator == right.creator && left.settings == right.settings
     }
 
+    /// Whether both definitions belong to the same generation and give every user the same rights.
+    package func hasSamePermissions(as other: TopicDefinition) -> Bool {
+        generation == other.generation && owner == other.owner && groups == other.groups
+            && permission == other.permission
+    }
+
     /// Whether this topic is the dead-letter topic of `source`.
     ///
     /// The name alone is not enough, because this topic may be left over from a deleted topic with the same name as

@@ -181,6 +181,8 @@ package final class LoopLedger: Ledger, Sendable {
 
     package func deletedGeneration(of name: TopicName) -> UInt32 { shared.read { $0.registry.ended(name) } }
 
+    package func registryPosition(of origin: Origin) -> UInt64 { shared.read { $0.vector[origin, .system] } }
+
     package func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
         if let trouble = shared.trouble { return drafts.map { _ in .failure(.unavailable(trouble)) } }
         let now = shared.now
@@ -216,17 +218,20 @@ package final class LoopLedger: Ledger, Sendable {
     }
 
     package func changeTopic(
-        _ name: TopicName, retention: Retention?, permission: PermissionMask?
+        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?
     ) -> Result<TopicWrite, Refusal> {
         if let trouble = shared.deletionTrouble { return .failure(.unavailable(trouble)) }
         return write(name) { sequencer, now, batch in
-            sequencer.change(name, retention: retention, permission: permission, at: now, into: &batch)
+            sequencer.change(
+                name, retention: retention, permission: permission, authorizedBy: known, at: now, into: &batch)
         }
     }
 
-    package func destroyTopic(_ name: TopicName) -> Result<TopicWrite, Refusal> {
+    package func destroyTopic(_ name: TopicName, authorizedBy known: TopicDefinition?) -> Result<TopicWrite, Refusal> {
         if let trouble = shared.deletionTrouble { return .failure(.unavailable(trouble)) }
-        return write(name) { sequencer, now, batch in sequencer.destroy(name, at: now, into: &batch) }
+        return write(name) { sequencer, now, batch in
+            sequencer.destroy(name, authorizedBy: known, at: now, into: &batch)
+        }
     }
 
     package func endTurn() {
@@ -262,6 +267,7 @@ extension Refusal {
         switch refusal {
         case .topicUnknown: self = .topicUnknown(topic)
         case .topicExists: self = .topicExists(topic)
+        case .topicChanged: self = .changedConcurrently(topic)
         case .notAStream:
             self = .invalidMessage("topic \"\(topic)\" is now a table: publish with a \"key\"")
         case .rowForbidden(let event): self = .permissionDenied(action: "\(event) the row", topic: topic.text)

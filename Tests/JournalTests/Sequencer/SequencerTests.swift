@@ -122,6 +122,23 @@ struct SequencerTests {
         #expect(outcome11 == false)
     }
 
+    @Test("refuses to change or delete a topic whose permissions have changed since they were checked")
+    func stalePermissions() throws {
+        var (sequencer, batch) = try sequencer()
+        let known = sequencer.registry.topic(topic)
+        let retention = Retention(messages: 1)
+        _ = try sequencer.change(topic, retention: retention, permission: nil, at: wall, into: &batch).get()
+        _ = try sequencer.change(
+            topic, retention: nil, permission: .ownerOnly, authorizedBy: known, at: wall, into: &batch
+        ).get()
+        let change = sequencer.change(
+            topic, retention: nil, permission: .standard, authorizedBy: known, at: wall, into: &batch)
+        let deletion = sequencer.destroy(topic, authorizedBy: known, at: wall, into: &batch)
+        #expect(change == .failure(.topicChanged) && deletion == .failure(.topicChanged))
+        #expect(
+            sequencer.registry.topic(topic)?.settings == TopicSettings(retention: retention, permission: .ownerOnly))
+    }
+
     @Test("does not deliver a duplicate, unless it belongs to a later generation")
     func silence() throws {
         var (sequencer, batch) = try sequencer()

@@ -331,13 +331,15 @@ private final class LoneLedger: Ledger {
         return .success(TopicWrite(definition: definition, sequence: 0))
     }
 
-    func changeTopic(_ name: TopicName, retention: Retention?, permission: PermissionMask?) -> Result<
-        TopicWrite, Refusal
-    > {
+    func changeTopic(
+        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?
+    ) -> Result<TopicWrite, Refusal> {
         .failure(.notSupported("not here"))
     }
 
-    func destroyTopic(_ name: TopicName) -> Result<TopicWrite, Refusal> { .failure(.notSupported("not here")) }
+    func destroyTopic(_ name: TopicName, authorizedBy known: TopicDefinition?) -> Result<TopicWrite, Refusal> {
+        .failure(.notSupported("not here"))
+    }
 
     func drainMailbox() -> [Sequenced] {
         defer { mailbox = [] }

@@ -14,6 +14,8 @@ final class LoopLedger: Ledger {
 
     var origin: Origin { ledger.origin }
 
+    func registryPosition(of origin: Origin) -> UInt64 { ledger.sequencer.vector[origin, .system] }
+
     func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
         if let trouble = ledger.trouble { return drafts.map { _ in .failure(.internal(trouble)) } }
         return ledger.sequence { sequencer, wall, batch in
@@ -33,15 +35,16 @@ final class LoopLedger: Ledger {
     }
 
     func changeTopic(
-        _ name: TopicName, retention: Retention?, permission: PermissionMask?
+        _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?
     ) -> Result<TopicWrite, Refusal> {
         write(name) { sequencer, wall, batch in
-            sequencer.change(name, retention: retention, permission: permission, at: wall, into: &batch)
+            sequencer.change(
+                name, retention: retention, permission: permission, authorizedBy: known, at: wall, into: &batch)
         }
     }
 
-    func destroyTopic(_ name: TopicName) -> Result<TopicWrite, Refusal> {
-        write(name) { sequencer, wall, batch in sequencer.destroy(name, at: wall, into: &batch) }
+    func destroyTopic(_ name: TopicName, authorizedBy known: TopicDefinition?) -> Result<TopicWrite, Refusal> {
+        write(name) { sequencer, wall, batch in sequencer.destroy(name, authorizedBy: known, at: wall, into: &batch) }
     }
 
     func drainMailbox() -> [Sequenced] { ledger.mailboxes.drain(loop) }
@@ -65,6 +68,7 @@ final class LoopLedger: Ledger {
         switch refusal {
         case .topicUnknown: .topicUnknown(topic)
         case .topicExists: .topicExists(topic)
+        case .topicChanged: .changedConcurrently(topic)
         case .notAStream: .invalidMessage("a row needs a key")
         case .rowForbidden(let event): .permissionDenied(action: event.rawValue, topic: topic.text)
         case .rowUnknown: .rowUnknown(topic, "")

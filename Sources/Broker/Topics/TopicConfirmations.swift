@@ -1,0 +1,200 @@
+import Model
+
+/// Defers the reply to a topic's creation, change or deletion until the reachable peers have confirmed it.
+///
+/// Every node writes to the registry without asking the others, so a concurrent write on a peer can override a write on
+/// this node. A client must not be told that it has a private topic if somebody else's creation or mask has won.
+///
+/// A write is confirmed when every reachable peer has it, and this node has every registry record that the peer wrote
+/// before. From then on, all nodes check permissions against the write, and no concurrent write can still arrive.
+///
+/// One round of probes runs at a time. It confirms all writes that were made before it began.
+struct TopicConfirmations {
+    private var round: Round?
+    /// The writes that were made after the current round began.
+    private var waiting: [Write] = []
+    /// The last unanswered write of each connection to each topic. A connection may override its own writes.
+    private var latest: [Key: Write] = [:]
+    /// The peers that did not confirm a round in time, and until when rounds do not wait for them.
+    private var lagging: [NodeID: MonotonicTime] = [:]
+
+    /// After this time, a round ends without the peers that have not confirmed it.
+    private static let timeout = Duration.seconds(2)
+    /// How long rounds ignore a peer after a timeout. Otherwise a peer with a full disk would delay every write.
+    private static let laggingTime = Duration.seconds(10)
+    /// The time between two probes. It doubles with each probe.
+    private static let probeInterval = Duration.milliseconds(2)...Duration.milliseconds(128)
+
+    /// A write to the registry, and the request that waits for it.
+    struct Write {
+        let reply: Reply
+        let topic: TopicWrite
+        let connection: ConnectionID
+        let reference: RequestReference
+
+        fileprivate var key: Key { Key(connection: connection, topic: topic.definition.name) }
+    }
+
+    fileprivate struct Key: Hashable {
+        let connection: ConnectionID
+        let topic: TopicName
+    }
+
+    private struct Round {
+        let id: RequestID
+        let writes: [Write]
+        /// The position of this node's last registry record when the round began.
+        let position: UInt64
+        let deadline: MonotonicTime
+        /// The peers that have not confirmed the round. The value is nil until the peer reports that it has `position`.
+        var unconfirmed: [NodeID: RegistryProgress?]
+        var interval = probeInterval.lowerBound
+    }
+
+    /// Whether no write is waiting for its confirmation.
+    var isEmpty: Bool { latest.isEmpty }
+
+    /// Adds a write. It is confirmed by the next round that begins.
+    mutating func append(_ write: Write, _ turn: inout Turn) {
+        if round == nil { turn.schedule(.topicConfirmations, at: .zero) }
+        waiting.append(write)
+        latest[write.key] = write
+    }
+
+    /// Notes a peer's answer to a probe.
+    mutating func receive(_ progress: RegistryProgress, _ turn: inout Turn) {
+        guard let round, progress.probe.id == round.id, progress.isCaughtUp,
+            case .some(.none) = round.unconfirmed[progress.origin.node]
+        else { return }
+        self.round?.unconfirmed[progress.origin.node] = progress
+        if self.round?.unconfirmed.values.contains(nil) == false { turn.schedule(.topicConfirmations, at: .zero) }
+    }
+
+    /// Stops waiting for a peer that cannot get the probe, for example because its build is too old.
+    mutating func lost(_ probe: RegistryProbe, _ turn: inout Turn) {
+        guard let round, probe.id == round.id else { return }
+        self.round?.unconfirmed[probe.peer] = nil
+        turn.schedule(.topicConfirmations, at: .zero)
+    }
+
+    /// Begins a round, or continues the current one. Returns the writes of a round that has ended.
+    mutating func advance(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> [Write] {
+        var current = round ?? beginRound(on: loop, peers, ledger, &turn)
+        current.unconfirmed = current.unconfirmed.filter { node, progress in
+            peers.reaches(node) && progress.map { ledger.registryPosition(of: $0.origin) < $0.position } ?? true
+        }
+        guard !current.unconfirmed.isEmpty, turn.now.monotonic < current.deadline else {
+            for node in current.unconfirmed.keys { lagging[node] = turn.now.monotonic + Self.laggingTime }
+            if !waiting.isEmpty { turn.schedule(.topicConfirmations, at: .zero) }
+            round = nil
+            return current.writes
+        }
+        for node in current.unconfirmed.filter({ $0.value == nil }).keys.sorted() {
+            let probe = RegistryProbe(id: current.id, peer: node, position: current.position)
+            turn.emit(.peerMessage(.registryProbe(probe), to: node, loop: 0))
+        }
+        turn.schedule(.topicConfirmations, at: min(turn.now.monotonic + current.interval, current.deadline))
+        current.interval = min(current.interval * 2, Self.probeInterval.upperBound)
+        round = current
+        return []
+    }
+
+    /// Forgets a confirmed write. Returns a refusal if another client's write has overridden it.
+    ///
+    /// - Parameter actual: the topic's current definition; nil if the topic does not exist.
+    mutating func complete(_ write: Write, actual: TopicDefinition?) -> Refusal? {
+        let last = latest[write.key] ?? write
+        if last.topic.sequence == write.topic.sequence { latest[write.key] = nil }
+        if case .topicDestroyed = write.reply { return nil }
+        if case .topicDestroyed = last.reply { return nil }
+        let expected = last.topic.definition
+        guard let actual, actual.isCreated(like: expected), actual.settings == expected.settings else {
+            if case .topicCreated = write.reply, let actual, actual.stamp != expected.stamp {
+                return .topicExists(expected.name)
+            }
+            return .changedConcurrently(expected.name)
+        }
+        return nil
+    }
+
+    private mutating func beginRound(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> Round {
+        let now = turn.now.monotonic
+        lagging = lagging.filter { $0.value > now }
+        defer { waiting = [] }
+        return Round(
+            id: RequestID(origin: ledger.origin, loop: loop, number: turn.nextNumber()), writes: waiting,
+            position: ledger.registryPosition(of: ledger.origin),
+            deadline: now + Self.timeout,
+            unconfirmed: Dictionary(
+                uniqueKeysWithValues: peers.reachable.filter { lagging[$0] == nil }.map { ($0, nil) }))
+    }
+}
+
+extension TopicDefinition {
+    fileprivate var stamp: Stamp { Stamp(time: created, origin: creator) }
+
+    /// Whether both topics have the same fixed properties. If two nodes create equal topics, both requests succeed.
+    fileprivate func isCreated(like other: TopicDefinition) -> Bool {
+        kind == other.kind && durability == other.durability && owner == other.owner && groups == other.groups
+    }
+}
+
+extension Refusal {
+    /// The refusal of a write to the registry that another client's write has overridden.
+    package static func changedConcurrently(_ name: TopicName) -> Refusal {
+        .unavailable("another client changed or deleted topic \"\(name)\" at the same time: check it and try again")
+    }
+}
+
+/// Asks a peer whether it has the sender's registry records up to a position.
+package struct RegistryProbe: Equatable, Sendable {
+    let id: RequestID
+    let peer: NodeID
+    let position: UInt64
+
+    /// The answer of the node that owns `ledger`.
+    func answer(from ledger: any Ledger) -> RegistryProgress {
+        // The order matters: the position must include all that this node wrote before it had the sender's records.
+        let isCaughtUp = ledger.registryPosition(of: id.origin) >= position
+        return RegistryProgress(
+            probe: self, isCaughtUp: isCaughtUp, origin: ledger.origin,
+            position: ledger.registryPosition(of: ledger.origin))
+    }
+}
+
+/// A peer's answer to a ``RegistryProbe``.
+package struct RegistryProgress: Equatable, Sendable {
+    let probe: RegistryProbe
+    /// Whether the peer has the records that the probe asks about.
+    let isCaughtUp: Bool
+    let origin: Origin
+    /// The position of the peer's own last registry record.
+    let position: UInt64
+}
+
+extension RegistryProbe {
+    func encode(into writer: inout ByteWriter) {
+        writer.request(id)
+        writer.u64(peer.rawValue)
+        writer.varint(position)
+    }
+
+    init(from reader: inout ByteReader) throws(FormatError) {
+        (id, peer, position) = (try reader.request(), NodeID(rawValue: try reader.u64()), try reader.varint())
+    }
+}
+
+extension RegistryProgress {
+    func encode(into writer: inout ByteWriter) {
+        probe.encode(into: &writer)
+        writer.u8(isCaughtUp ? 1 : 0)
+        writer.u64(origin.node.rawValue)
+        writer.u64(origin.epoch.rawValue)
+        writer.varint(position)
+    }
+
+    init(from reader: inout ByteReader) throws(FormatError) {
+        (probe, isCaughtUp) = (try RegistryProbe(from: &reader), try reader.count(upTo: 1) == 1)
+        (origin, position) = (try reader.origin(), try reader.varint())
+    }
+}

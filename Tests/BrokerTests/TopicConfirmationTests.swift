@@ -1,0 +1,175 @@
+import Broker
+import Model
+import Testing
+
+@Suite("Two nodes whose clients change the same topic")
+struct TopicConfirmationTests {
+    private let left = Bench()
+    private let right = Bench(ledger: TestLedger(home: TestLedger.origin(2)))
+    /// Alice is connected to the left node, and Mallory to the right one.
+    private let alice: ConnectionID
+    private let mallory: ConnectionID
+    private let vault = topic("vault")
+    /// Everybody can manage the topic.
+    private let sharedMask = PermissionMask(guest: .all, owner: .all, group: [])
+    private let conflict = "refused INTERNAL_ERROR: " + Refusal.changedConcurrently(topic("vault")).sentence
+
+    init() {
+        alice = left.open(0)
+        mallory = right.open(0, Principal(user: "mallory", roles: ["user"]))
+        left.run { $0.peersChanged(LivingPeers(runs: [right.ledger.home]), at: left.now, into: &$1) }
+        right.run { $0.peersChanged(LivingPeers(runs: [left.ledger.home]), at: right.now, into: &$1) }
+    }
+
+    private func create(_ permission: PermissionMask) -> Command {
+        .createTopic(Command.CreateTopic(name: vault, permission: permission))
+    }
+
+    private func change(to permission: PermissionMask) -> Command {
+        .changeTopic(vault, retention: nil, permission: permission)
+    }
+
+    /// Lets time pass while the nodes exchange peer messages, and the records of the nodes in `senders`.
+    private func exchange(for milliseconds: Int = 300, recordsOf senders: [Bench]? = nil) throws {
+        for _ in 0..<milliseconds / 10 {
+            for (sender, receiver) in [(left, right), (right, left)] {
+                sender.durable()
+                sender.wait(.milliseconds(10))
+                if senders?.contains(where: { $0 === sender }) ?? true {
+                    receiver.ledger.replicate(from: sender.ledger)
+                }
+                let messages = try sender.peerMessages.map { try PeerMessage($0.peerMessage.encoded) }
+                sender.peerMessages = []
+                for message in messages { receiver.run { $0.route(message, at: receiver.now, into: &$1) } }
+            }
+        }
+    }
+
+    private func replies(_ bench: Bench) -> [String] { Array(bench.heard.values.joined().dropFirst()) }
+
+    @Test("reply only when each node has the records of the other", arguments: [true, false])
+    func waits(isLeftSending: Bool) throws {
+        right.send(.createTopic(Command.CreateTopic(name: topic("other"))), from: mallory)
+        left.send(create(.ownerOnly), from: alice)
+        try exchange(recordsOf: [isLeftSending ? left : right])
+        #expect(replies(left) == [])
+        try exchange()
+        #expect(replies(left) == ["created vault"])
+        #expect(left.shard.pendingCount(of: alice) == 0)
+    }
+
+    @Test("tell the later creator that the topic exists", arguments: [true, false])
+    func rivalCreations(isAliceFirst: Bool) throws {
+        for _ in 0..<2 { (isAliceFirst ? right : left).wait(.seconds(1)) }
+        left.send(create(.ownerOnly), from: alice)
+        right.send(create(.standard), from: mallory)
+        try exchange()
+        let (winner, loser) = isAliceFirst ? (left, right) : (right, left)
+        #expect(replies(winner) == ["created vault"])
+        #expect(replies(loser) == [Words.of(Reply.refused(.topicExists(vault)))])
+        #expect(right.ledger.registry.topic(vault)?.settings.permission == (isAliceFirst ? .ownerOnly : .standard))
+        #expect(left.shard.pendingCount(of: alice) == 0 && right.shard.pendingCount(of: mallory) == 0)
+    }
+
+    @Test("confirm both creations if they are equal")
+    func equalCreations() throws {
+        let second = right.open(1)
+        left.send(create(.ownerOnly), from: alice)
+        right.send(create(.ownerOnly), from: second)
+        try exchange()
+        #expect(replies(left) == ["created vault"] && right.heard[second]?.last == "created vault")
+    }
+
+    @Test("refuse a creation whose topic a later creator has opened or deleted", arguments: [true, false])
+    func laterCreatorActs(destroys: Bool) throws {
+        right.wait(.seconds(1))
+        left.send(create(.ownerOnly), from: alice)
+        right.send(create(.standard), from: mallory)
+        right.send(destroys ? .destroyTopic(vault) : change(to: sharedMask), from: mallory)
+        try exchange()
+        #expect(replies(left) == [conflict])
+    }
+
+    @Test("refuse a revocation that a concurrent change has undone, and confirm its repetition")
+    func revocation() throws {
+        left.send(create(sharedMask), from: alice)
+        try exchange()
+        right.wait(.seconds(1))
+        left.send(change(to: .ownerOnly), from: alice)
+        right.send(.changeTopic(vault, retention: Retention(messages: 1), permission: nil), from: mallory)
+        try exchange()
+        left.send(change(to: .ownerOnly), from: alice)
+        try exchange()
+        #expect(replies(left) == ["created vault", conflict, "changed vault"])
+        right.send(change(to: sharedMask), from: mallory)
+        #expect(replies(right).last?.hasPrefix("refused PERMISSION_DENIED") == true)
+    }
+
+    @Test("let a client override its own requests without waiting for the replies")
+    func pipelined() throws {
+        left.send(create(.ownerOnly), from: alice)
+        left.turn()
+        for command in [change(to: sharedMask), .destroyTopic(vault), create(.standard)] {
+            left.send(command, from: alice)
+        }
+        try exchange()
+        #expect(replies(left) == ["created vault", "changed vault", "destroyed vault", "created vault"])
+    }
+
+    @Test("wait once for a peer that takes no records, and then ignore it for a while")
+    func laggingPeer() throws {
+        left.send(create(.ownerOnly), from: alice)
+        try exchange(for: 1_900, recordsOf: [])
+        #expect(replies(left) == [])
+        try exchange(for: 200, recordsOf: [])
+        left.send(change(to: sharedMask), from: alice)
+        try exchange(for: 20, recordsOf: [])
+        #expect(replies(left) == ["created vault", "changed vault"])
+        left.wait(.seconds(10))
+        left.send(.destroyTopic(vault), from: alice)
+        try exchange(recordsOf: [])
+        #expect(replies(left).count == 2)
+    }
+
+    @Test("do not wait for a peer that is unreachable or too old", arguments: [true, false])
+    func absentPeer(isUnreachable: Bool) throws {
+        left.send(create(.ownerOnly), from: alice)
+        left.turn()
+        let probe = try #require(left.peerMessages.last?.peerMessage)
+        let peers = LivingPeers(runs: [right.ledger.home], unreachable: [right.ledger.home.node])
+        left.run {
+            if isUnreachable {
+                $0.peersChanged(peers, at: left.now, into: &$1)
+            } else {
+                $0.lost(probe, at: left.now, into: &$1)
+            }
+        }
+        left.wait(.milliseconds(5))
+        left.durable()
+        #expect(replies(left) == ["created vault"])
+    }
+
+    @Test("answer nobody if the client has gone", arguments: [true, false])
+    func closed(isRefused: Bool) throws {
+        left.wait(.seconds(1))
+        if isRefused { right.send(create(.standard), from: mallory) }
+        left.send(create(.ownerOnly), from: alice)
+        left.close(alice)
+        let next = left.open(0)
+        try exchange()
+        #expect(left.heard[next] == ["opened alice"] && left.shard.pendingCount(of: next) == 0)
+    }
+
+    @Test("refuse a manager whose right another loop takes away during the request", arguments: [true, false])
+    func otherLoop(destroys: Bool) throws {
+        left.send(create(sharedMask), from: alice)
+        try exchange()
+        right.ledger.beforeChange = { [ledger = right.ledger, vault] in
+            ledger.beforeChange = {}
+            _ = ledger.changeTopic(vault, retention: nil, permission: .ownerOnly)
+        }
+        right.send(destroys ? .destroyTopic(vault) : change(to: sharedMask), from: mallory)
+        #expect(replies(right) == [conflict])
+        #expect(right.ledger.registry.topic(vault)?.settings.permission == .ownerOnly)
+    }
+}
