@@ -197,6 +197,21 @@ def test_rows_with_readers_are_visible_only_to_them_and_admins_at_every_endpoint
     assert changes(followers[root], 2) == [("update", "bobs", {"n": 4}), ("update", "open", {"n": 5})]
 
 
+def test_no_user_can_lock_the_owner_out_of_a_row(guarded, connect_client, topic):
+    ann = token("ann", roles=["user"])
+    owner, bob = connect_client(guarded, ann), connect_client(guarded, token("bob", roles=["user"]))
+    owner.create(topic, kind="table")
+    owner.publish(topic, 1, key="shared")
+    with pytest.raises(Refused) as refused:
+        bob.ask("publish", topicName=topic, key="shared", message=2, readers={"users": ["bob"]})
+    assert refused.value.code == "PERMISSION_DENIED"
+    bob.publish(topic, 3, key="taken", readers={"users": ["bob"]})
+    assert row(guarded, topic, "taken", ann)[0] == 404
+    owner.publish(topic, None, key="taken")
+    owner.publish(topic, 4, key="taken", ack="stored")
+    assert rows_of(guarded, topic, ann) == {"shared": 1, "taken": 4}
+
+
 def test_sql_returns_the_current_rows_of_a_table(node, connect_client, topic):
     client = connect_client(node)
     client.create(topic, kind="table")

@@ -19,7 +19,7 @@ extension Shard {
         if let refusal = checkLength(of: "key", message.key) { throw refusal }
         let draft = RowDraft(
             readers: publish.readers, rights: access.rowRights(on: definition, for: principal),
-            writer: access.isAdmin(principal) ? nil : principal)
+            writer: access.isAdmin(principal) ? nil : principal, owner: definition.owner)
         return (message, draft)
     }
 

@@ -38,24 +38,16 @@ struct RowHeads: Sendable {
         guard let key = draft.key, let wish = draft.row else { return .failure(.notAStream) }
         let known = tables[table]?[key]
         let isEnd = draft.endsRow
-        let event: RowEvent = isEnd ? .delete : known?.isDeleted ?? true ? .create : .update
+        let event = RowEvent(after: known, isEnd: isEnd)
         if isRepeat { return .success(Change(version: RowVersion(revision: 0, readers: known?.readers), event: event)) }
-        guard wish.rights.contains(event.right) else { return .failure(.rowForbidden(event)) }
-        if let known, !known.isDeleted, let writer = wish.writer, known.readers?.include(writer) == false {
-            return .failure(.rowForbidden(event))
+        let version: RowVersion
+        switch wish.version(after: known, isEnd: isEnd) {
+        case .success(let next): version = next
+        case .failure(.forbidden(let event)): return .failure(.rowForbidden(event))
+        case .failure(.unknown): return .failure(.rowUnknown)
+        case .failure(.hidesFromOwner): return .failure(.rowHiddenFromOwner)
         }
-        if isEnd, known?.isDeleted ?? true { return .failure(.rowUnknown) }
         guard known != nil || hasRoom(for: draft) else { return .failure(.rowLimit(limit)) }
-        let readers: RowReaders?
-        switch wish.readers {
-        // A deletion carries the row's last value to subscribers. Keep the row's list of allowed readers, so that only
-        // these readers see the value.
-        case _ where isEnd: readers = known?.readers
-        case .changed(let given): readers = given
-        case .kept: readers = event == .create ? nil : known?.readers
-        }
-        let former = known.map { $0.former.adding($0.readers) } ?? .nobody
-        let version = RowVersion(revision: (known?.rank.revision ?? 0) + 1, readers: readers, former: former)
         let isAsRead = isEnd && wish.former?.rank == known?.rank
         return .success(Change(version: version, event: event, formerPayload: isAsRead ? wish.former?.payload : nil))
     }

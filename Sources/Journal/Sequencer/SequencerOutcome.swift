@@ -10,7 +10,9 @@ package enum SequencerRefusal: Error, Equatable, Sendable {
     case notAStream
     /// The table's permissions, or the row's list of allowed readers, forbid this change.
     case rowForbidden(RowEvent)
-    /// The row to delete does not exist.
+    /// The change would remove the table's owner from the row's readers.
+    case rowHiddenFromOwner
+    /// The row to delete does not exist, or is hidden from the publisher.
     case rowUnknown
     /// The node has reached its limit of rows.
     case rowLimit(Int)

@@ -99,18 +99,29 @@ package struct RowDraft: Sendable {
     /// The publisher, who may change only the rows that they can read. If the value is nil, as it is for an admin, read
     /// access is not checked.
     package let writer: Principal?
+    /// The name of the table's owner; empty if the table has none.
+    package let owner: String
     /// For a deletion: the row's current value. Subscribers receive it with the deletion.
     package var former: FormerRow?
 
-    package init(readers: Readers, rights: PermissionMask.Rights, writer: Principal?, former: FormerRow? = nil) {
+    package init(
+        readers: Readers, rights: PermissionMask.Rights, writer: Principal?, owner: String = "",
+        former: FormerRow? = nil
+    ) {
         self.readers = readers
         self.rights = rights
         self.writer = writer
+        self.owner = owner
         self.former = former
     }
 }
 
 extension RowEvent {
+    /// What a write does to a row whose newest version is `known`.
+    package init(after known: RowHead?, isEnd: Bool) {
+        self = isEnd ? .delete : known?.isDeleted ?? true ? .create : .update
+    }
+
     /// The permission that a publisher needs to make this change to a row.
     package var right: PermissionMask.Rights {
         switch self {

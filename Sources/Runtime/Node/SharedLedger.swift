@@ -271,6 +271,8 @@ extension Refusal {
         case .notAStream:
             self = .invalidMessage("topic \"\(topic)\" is now a table: publish with a \"key\"")
         case .rowForbidden(let event): self = .permissionDenied(action: "\(event) the row", topic: topic.text)
+        case .rowHiddenFromOwner:
+            self = .permissionDenied(action: "remove the table's owner from the row's readers", topic: topic.text)
         case .rowUnknown: self = .rowUnknown(topic, key ?? "")
         case .rowLimit(let limit): self = .unavailable("this node has reached its limit of \(limit) table rows")
         }

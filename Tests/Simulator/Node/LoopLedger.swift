@@ -71,6 +71,7 @@ final class LoopLedger: Ledger {
         case .topicChanged: .changedConcurrently(topic)
         case .notAStream: .invalidMessage("a row needs a key")
         case .rowForbidden(let event): .permissionDenied(action: event.rawValue, topic: topic.text)
+        case .rowHiddenFromOwner: .permissionDenied(action: "hide", topic: topic.text)
         case .rowUnknown: .rowUnknown(topic, "")
         case .rowLimit(let limit): .unavailable("no more than \(limit) rows")
         }

@@ -1,0 +1,47 @@
+/// Why a publisher cannot write a row.
+package enum RowRefusal: Error, Equatable, Sendable {
+    /// The table's permissions, or the row's list of allowed readers, forbid this change.
+    case forbidden(RowEvent)
+    /// The row to delete does not exist, or is hidden from the publisher.
+    case unknown
+    /// The change would remove the table's owner from the row's readers.
+    case hidesFromOwner
+}
+
+extension RowDraft {
+    /// Checks the publisher's rights, and returns the version that follows `known`.
+    package func version(after known: RowHead?, isEnd: Bool) -> Result<RowVersion, RowRefusal> {
+        let event = RowEvent(after: known, isEnd: isEnd)
+        let exists = known?.isDeleted == false
+        let isHidden = exists && writer.map { known?.readers?.include($0) == false } == true
+        // Only a user who may create rows has to learn that a hidden row uses the key.
+        if isHidden, !isEnd { return .failure(.forbidden(rights.contains(.create) ? .update : .create)) }
+        guard rights.contains(event.right) else { return .failure(.forbidden(event)) }
+        // The owner can delete a hidden row. Otherwise any user could occupy a key of the table for good.
+        if isEnd, !exists || (isHidden && !isByOwnerOrAdmin) { return .failure(.unknown) }
+        let next: RowReaders?
+        switch readers {
+        // A deletion carries the row's last value to subscribers. Keep the row's list of allowed readers, so that only
+        // these readers see the value.
+        case _ where isEnd: next = known?.readers
+        case .changed(let given): next = given
+        case .kept: next = exists ? known?.readers : nil
+        }
+        guard let known else { return .success(RowVersion(revision: 1, readers: next)) }
+        if exists, !isByOwnerOrAdmin, admitsOwner(known.readers), !admitsOwner(next) {
+            return .failure(.hidesFromOwner)
+        }
+        let revision = known.rank.revision + 1
+        return .success(RowVersion(revision: revision, readers: next, former: known.former.adding(known.readers)))
+    }
+
+    private var isByOwnerOrAdmin: Bool {
+        writer.map { $0.user == owner && !$0.isAnonymous && !$0.isForeign } ?? true
+    }
+
+    /// Whether the owner is certain to be among these readers. Groups do not count, because only the owner's own token
+    /// says in which groups the owner is.
+    private func admitsOwner(_ readers: RowReaders?) -> Bool {
+        !owner.isEmpty && readers?.users.contains(owner) ?? true
+    }
+}
