@@ -79,4 +79,64 @@ struct RowDraftTests {
             }
         }
     }
+
+    /// Two copies of a row that olga, ann, bob and the group staff can read. The second wins if revisions are equal.
+    private func split() -> (Replica, Replica) {
+        var row = Replica()
+        row.write(by: "olga", only("olga", "ann", "bob", groups: ["staff"]))
+        return (row, Replica(head: row.head, node: 2))
+    }
+
+    @Test("that removes a reader wins over concurrent writes that remove none", arguments: ["olga", "root", "bob"])
+    func removal(by user: String) throws {
+        for remaining in [only("olga", "bob", groups: ["staff"]), only("olga", "ann", "bob")] {
+            var (here, there) = split()
+            #expect(here.write(by: user, remaining) == nil)
+            for writer in ["ann", "olga", "root"] {
+                for _ in 0..<100 { there.write(by: writer, only("olga", "ann", "bob", groups: ["staff"])) }
+            }
+            there.write(by: "ann", .changed(nil))
+            there.write(by: "ann", isEnd: true)
+            there.write(by: "ann")
+            #expect(try #require(there.head).rank < #require(here.head).rank)
+        }
+    }
+
+    @Test(
+        "by which the owner or an admin removes a reader wins over all that the reader does", arguments: [0, 1, 2, 3])
+    func removalByOwner(way: Int) throws {
+        var (here, there) = split()
+        switch way {
+        case 0: here.write(by: "olga", only("olga"))
+        case 1: here.write(by: "root", only("olga"))
+        case 2:
+            here.write(by: "olga", isEnd: true)
+            here.write(by: "olga", only("olga"))
+        default:
+            here.write(by: "ann", isEnd: true)
+            here.write(by: "ann", only("ann"))
+            here.write(by: "olga", isEnd: true)
+        }
+        for _ in 0..<100 {
+            #expect(there.write(by: "ann", .changed(nil)) == nil)
+            #expect(there.write(by: "ann", only("olga", "ann")) == nil)
+            #expect(there.write(by: "ann", isEnd: true) == nil)
+            #expect(there.write(by: "ann", only("ann")) == nil)
+        }
+        #expect(try #require(there.head).rank < #require(here.head).rank)
+    }
+
+    @Test("by a user stays far below the owner's next removal, however many readers the user removes")
+    func userSteps() {
+        var revision: UInt64 = 1
+        for _ in 0..<1_000_001 { revision = RevisionStep.removalByUser.revision(after: revision) }
+        #expect(revision + 400_000_000_000 < RevisionStep.removalByOwner.revision(after: 1))
+    }
+
+    @Test("never skips to a revision that cannot be decoded")
+    func largestRevision() {
+        let limit: UInt64 = 4_000_000_000_000_000_000
+        #expect(RevisionStep.removalByOwner.revision(after: limit - 1) == limit)
+        for step in [RevisionStep.removalByOwner, .removalByUser] { #expect(step.revision(after: limit) == limit + 1) }
+    }
 }

@@ -31,7 +31,10 @@ extension RowDraft {
         if exists, !isByOwnerOrAdmin, admitsOwner(known.readers), !admitsOwner(next) {
             return .failure(.hidesFromOwner)
         }
-        let revision = known.rank.revision + 1
+        // A hidden row gets this far only if the owner deletes it. Its readers must not be able to undo that.
+        let removesReaders = isHidden || next?.covers(known.readers) == false
+        let step: RevisionStep = !removesReaders ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
+        let revision = step.revision(after: known.rank.revision)
         return .success(RowVersion(revision: revision, readers: next, former: known.former.adding(known.readers)))
     }
 

@@ -29,6 +29,12 @@ package struct RowReaders: Equatable, Sendable {
             || principal.groups.contains { groups.contains($0) }
     }
 
+    /// Whether this list has every user and group of `other`. Pass nil for everybody, whom no list covers.
+    func covers(_ other: RowReaders?) -> Bool {
+        guard let other else { return false }
+        return self == other || (Set(users).isSuperset(of: other.users) && Set(groups).isSuperset(of: other.groups))
+    }
+
     package func union(_ other: RowReaders) -> RowReaders {
         RowReaders(users: users + other.users, groups: groups + other.groups)
     }

@@ -2,7 +2,7 @@
 /// deletes the row.
 package struct RowVersion: Equatable, Sendable {
     /// The row's revision number. A new row has revision 1. Each write sets it to the highest revision that the
-    /// publishing node knows, plus 1.
+    /// publishing node knows, plus 1. A write that removes readers adds more: see ``RevisionStep``.
     ///
     /// If a write is a duplicate of one that another origin (writing process) has already stored, its revision is 0.
     /// The duplicate therefore never replaces the original.

@@ -117,7 +117,8 @@ struct RowTests {
         _ = try sequencer.publish(draft("a", "3", readers: .changed(staff), writer: ann), at: wall, into: &batch).get()
         _ = try sequencer.publish(draft("a", "4", writer: bob), at: wall, into: &batch).get()
         #expect(
-            batch.last?.record.message?.row == RowVersion(revision: 4, readers: staff, former: .some(only.union(staff)))
+            batch.last?.record.message?.row
+                == RowVersion(revision: 1_000_003, readers: staff, former: .some(only.union(staff)))
         )
         #expect(batch.last?.replacedReaders == .some(staff))
     }
@@ -135,6 +136,18 @@ struct RowTests {
         #expect(batch.map(\.isSilent) == [false, false, true, false, false])
         _ = try sequencer.publish(draft("a", "5"), at: wall, into: &batch).get()
         #expect(batch.last?.record.message?.row?.revision == 3)
+    }
+
+    @Test("does not let a peer's later versions undo a removal of readers")
+    func removal() throws {
+        var (sequencer, batch): (Sequencer, [Sequenced]) = (try sequencer(), [])
+        let bob = RowReaders(users: ["bob"], groups: [])
+        _ = try sequencer.publish(draft("a", "1"), at: wall, into: &batch).get()
+        _ = try sequencer.publish(draft("a", "2", readers: .changed(bob)), at: wall, into: &batch).get()
+        let stale = record("a", revision: 50, position: 1, after: 100)
+        #expect(sequencer.admit(stale, at: wall, into: &batch) == .taken && batch.last?.isSilent == true)
+        _ = try sequencer.publish(draft("a", "3"), at: wall, into: &batch).get()
+        #expect(batch.last?.record.message?.row?.readers == bob)
     }
 
     @Test("writes its own copy of a peer's row without replacing a newer version")
