@@ -41,6 +41,19 @@ struct ScheduleReportTests {
         }
     }
 
+    @Test("is hidden from other users if the schedule may have seen rows or reports that they may not read")
+    func hiddenRows() {
+        bench.create("table", kind: .table)
+        let (creator, other) = (bench.open(0), bench.open(1, bob))
+        for client in [creator, other] { bench.send(.follow("$schedules"), from: client) }
+        bench.settle()
+        for topics in [#"["table"]"#, #"["open","table"]"#, #"["$schedules"]"#] {
+            bench.publish("$schedules", #"{"rows_returned":3,"owner":"alice","topics":\#(topics)}"#)
+        }
+        bench.deliver()
+        #expect([creator, other].map { bench.lines($0).filter { $0.hasPrefix("event") }.count } == [3, 0])
+    }
+
     @Test("cannot be had by SQL or by a queue group, which would show all of it")
     func ways() {
         let client = bench.open(0, bob)

@@ -4,7 +4,7 @@ import Model
 /// The message that the cluster publishes after each run of a schedule.
 ///
 /// The message names the topics that the schedule reads or publishes to. Users can see the message if they created the
-/// schedule, or if they can read all of these topics.
+/// schedule, or if all of these topics are streams that they can read in full.
 package enum ScheduleReport {
     /// The topic to which the reports are published.
     package static let topic = "$schedules"

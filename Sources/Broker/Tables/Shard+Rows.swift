@@ -36,7 +36,7 @@ extension Shard {
     }
 
     /// Whether a session may read a report about a schedule. Its user must be an admin, have created the schedule, or
-    /// be allowed to read all of the schedule's topics.
+    /// be allowed to read every message of the schedule's topics.
     private func isReportReadable(_ message: Message, publishedAt time: HybridTime, _ sessionIndex: SessionIndex)
         -> Bool
     {
@@ -52,6 +52,8 @@ extension Shard {
             guard let definition = topics[name].map({ topics.readDefinition(of: $0) }), definition.created < time else {
                 return false
             }
+            // The schedule may see rows or reports that are hidden from this user, and its result depends on them.
+            guard definition.kind == .stream, name.text != ScheduleReport.topic else { return false }
             return access.refusal(of: .read, on: name, definition, for: principal) == nil
         }
     }
