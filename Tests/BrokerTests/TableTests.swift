@@ -262,6 +262,24 @@ struct TableTests {
             ])
     }
 
+    @Test("tells its size only to operators if it has hidden rows")
+    func statistics() {
+        var sizes: [UInt64] = []
+        bench.onReply = { _, _, reply in
+            if case .topic(let topic) = reply { sizes.append(topic.statistics.messages + topic.statistics.bytes) }
+        }
+        let (bob, admin) = (open(0, "bob"), open(1, "root", role: "admin"))
+        for (client, isRestricted) in [(bob, false), (bob, true), (admin, true)] {
+            bench.send(.describeTopic(topic("t")), from: client)
+            let (id, definition) = bench.describes.removeFirst()
+            let description = TopicDescription(
+                definition: definition, statistics: TopicStatistics(messages: 1, bytes: 6, isRestricted: isRestricted),
+                subscribers: 0, heads: Cursor())
+            bench.run { $0.described(id, .success(description), into: &$1) }
+        }
+        #expect(sizes == [7, 0, 7])
+    }
+
     @Test("has no retention, and is kept on disk")
     func settings() {
         let client = open(0, "alice")

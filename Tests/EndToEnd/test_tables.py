@@ -6,7 +6,7 @@ from urllib.parse import quote
 import pytest
 
 from cluster import eventually
-from live import Refused, live
+from live import LIMIT, Refused, connect, live
 from tokens import token
 
 
@@ -210,6 +210,26 @@ def test_no_user_can_lock_the_owner_out_of_a_row(guarded, connect_client, topic)
     owner.publish(topic, None, key="taken")
     owner.publish(topic, 4, key="taken", ack="stored")
     assert rows_of(guarded, topic, ann) == {"shared": 1, "taken": 4}
+
+
+def test_statistics_do_not_count_hidden_rows(guarded, connect_client, topic):
+    def counts(user):
+        described = guarded.call("GET", f"/api/v1/topics/{quote(topic, safe='')}", token=user)[1]["data"]
+        url = f"{guarded.url}/environment/demo/proxy/api/ws/v2/sql/execute"
+        with connect(url, additional_headers={"Authorization": f"Bearer {user}"}) as socket:
+            socket.send(json.dumps({"sql": f'SELECT * FROM "{topic}"', "stats": 60_000}))
+            while (message := json.loads(socket.recv(LIMIT)))["type"] != "STATS":
+                assert message["type"] != "ERROR", message
+        (source,) = message["data"]["sourcesStats"].values()
+        return described["messages"], described["bytes"], source["0"]["end"]
+
+    bob, root = token("bob", roles=["user"]), token("root", roles=["admin"])
+    writer = connect_client(guarded, root)
+    writer.create(topic, kind="table")
+    writer.publish(topic, 1, key="open", ack="stored")
+    assert counts(bob) == (1, 1, 1)
+    writer.publish(topic, 5000, key="secret", readers={"users": ["ann"]}, ack="stored")
+    assert (counts(bob), counts(root)) == ((0, 0, 0), (2, 5, 2))
 
 
 def test_sql_returns_the_current_rows_of_a_table(node, connect_client, topic):

@@ -100,7 +100,7 @@ package struct QueryFigures: Sendable, Equatable {
         package var bytes: UInt64 = 0
         /// The number of messages that are not valid JSON.
         package var unreadable: UInt64 = 0
-        /// The number of messages in the topic that the query can read.
+        /// The number of messages in the topic; 0 for a table that may have rows which are hidden from the user.
         package var total: UInt64 = 0
 
         package init(topic: TopicName) {

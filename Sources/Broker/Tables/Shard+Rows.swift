@@ -126,6 +126,18 @@ extension Shard {
         return page
     }
 
+    /// Returns a description without the statistics that would reveal the number or size of hidden messages. Users who
+    /// may monitor the node see all statistics.
+    func readable(_ description: TopicDescription, _ sessionIndex: SessionIndex) -> TopicDescription {
+        guard description.statistics.isRestricted || description.definition.name.text == ScheduleReport.topic,
+            access.monitoringRefusal(for: sessions[sessionIndex].principal) != nil,
+            !access.isAdmin(sessions[sessionIndex].principal)
+        else { return description }
+        return TopicDescription(
+            definition: description.definition, statistics: TopicStatistics(messages: 0, bytes: 0),
+            subscribers: description.subscribers, heads: description.heads)
+    }
+
     private func isReadable(_ item: Sequenced, _ message: Message, _ sessionIndex: SessionIndex) -> Bool {
         if case .shown = visibility(of: item, message, sessionIndex) { true } else { false }
     }

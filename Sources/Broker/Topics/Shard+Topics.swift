@@ -166,11 +166,11 @@ extension Shard {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         guard case .describe(let connection, let reference) = turn.removePendingRead(of: id),
-            sessions.index(of: connection) != nil
+            let sessionIndex = sessions.index(of: connection)
         else { return }
         sessions.completeDeferredReply(of: connection)
         switch result {
-        case .success(let description): turn.answer(.topic(description), connection, reference)
+        case .success(let description): turn.answer(.topic(readable(description, sessionIndex)), connection, reference)
         case .failure(let refusal): turn.refuse(refusal, connection, reference)
         }
     }

@@ -149,8 +149,11 @@ package struct TopicStatistics: Equatable, Sendable {
     package let messages: UInt64
     /// The total size of the payloads.
     package let bytes: UInt64
+    /// Whether the numbers include table rows that only some users may read.
+    package let isRestricted: Bool
 
-    package init(messages: UInt64, bytes: UInt64) {
+    package init(messages: UInt64, bytes: UInt64, isRestricted: Bool = false) {
+        self.isRestricted = isRestricted
         self.messages = messages
         self.bytes = bytes
     }

@@ -69,7 +69,8 @@ final class TopicTable {
             SurveyRead(
                 topic: definition.name, generation: definition.generation, cursor: cursor, through: through, from: from,
                 until: until, limit: limit), guardian)
-        guardian.figures.sources[number].total = UInt64(page.total)
+        // The client sees this number, so it must not count hidden rows.
+        guardian.figures.sources[number].total = page.isRestricted && viewer != nil ? 0 : UInt64(page.total)
         return page
     }
 

@@ -21,6 +21,9 @@ struct RowIndex: Sendable {
     /// replaced it.
     private var superseded: [UInt64: (partition: Int, by: UInt64)] = [:]
 
+    /// Whether a version with a list of readers was added or loaded. Some users may then not see the whole table.
+    private(set) var isRestricted = false
+
     var isEmpty: Bool { rows.isEmpty }
 
     /// The newest version of every row, including deleted rows.
@@ -32,6 +35,7 @@ struct RowIndex: Sendable {
     /// Adds a version of a row, and compares it with the newest known version. Returns the location of the older of the
     /// two, or nil if the row is new.
     mutating func merge(_ head: RowHead, key: String, at location: Location) -> Location? {
+        if head.readers != nil { isRestricted = true }
         guard let known = rows.updateValue(Row(head: head, location: location), forKey: key) else { return nil }
         if known.head.rank < head.rank {
             superseded[known.location.sequence] = (known.location.partition, location.sequence)
@@ -102,6 +106,7 @@ extension RowIndex {
             let head = RowHead(
                 rank: RowRank(revision: version.revision, stamp: stamp), isDeleted: try reader.u8() != 0,
                 readers: version.readers, former: version.former)
+            if head.readers != nil { isRestricted = true }
             let partition = try reader.index(in: 0..<partitions)
             rows[key] = Row(head: head, location: Location(partition: partition, sequence: try reader.ordinal()))
         }

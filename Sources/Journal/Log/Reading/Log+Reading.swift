@@ -101,7 +101,7 @@ extension Log {
         let key = TopicGeneration(name: name, generation: generation)
         enforceRetention(on: key, at: now)
         guard let topic = topics[key] else { return TopicStatistics(messages: 0, bytes: 0) }
-        return TopicStatistics(messages: UInt64(topic.count), bytes: topic.bytes)
+        return TopicStatistics(messages: UInt64(topic.count), bytes: topic.bytes, isRestricted: topic.rows.isRestricted)
     }
 
     private func forgottenPartitions(in start: ReadStart, generation: UInt32, of topic: MessageIndex) -> [Partition] {

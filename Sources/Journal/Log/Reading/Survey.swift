@@ -45,6 +45,8 @@ package struct SurveyPage: Sendable {
     package var isAtEnd = false
     /// The total number of messages in the topic.
     package var total = 0
+    /// Whether ``total`` includes table rows that only some users may read.
+    package var isRestricted = false
 
     /// Creates an empty page.
     package init(cursor: Cursor) {
@@ -76,6 +78,7 @@ extension Log {
             return page
         }
         page.total = topic.count
+        page.isRestricted = topic.rows.isRestricted
         page.partitions = topic.partitions.map(\.partition)
         var walks: [SurveyWalk] = []
         for (number, partition) in topic.partitions.enumerated() {
