@@ -57,6 +57,13 @@ struct SQLStatementTests {
         #expect(try SQLStatement(sql).text() == expected)
     }
 
+    @Test("expands _meta.* before the text that follows it without a space")
+    func metadataWithoutSpace() throws {
+        let fields = #""_meta.offset", "_meta.partition", "_meta.timestamp", "_meta.__keysize", "_meta.__valuesize""#
+        #expect(try SQLStatement("SELECT 1 FROM _meta.*a.b").text() == "SELECT 1 FROM \(fields)\"a.b\"")
+        #expect(try SQLStatement("SELECT _meta.*FROM t").text(adding: ", 1 ") == "SELECT \(fields), 1 FROM t")
+    }
+
     @Test("takes no name of WITH, of a subquery or of a table function for a topic")
     func noTopics() throws {
         let found = try names(
@@ -190,11 +197,13 @@ struct SQLStatementTests {
             "SELECT", "FROM", "t", "(", ")", ",", "*", ".", "AS", "WITH", "JOIN", "ON", "'x'", "\"q\"", "GROUP", "BY",
             "CAST",
             "ORDER", "UNION", ";", "?", ":a", "1", "é", "USING", "COLLATE", "LIMIT", "DISTINCT", "[", "--", "/*", "x'",
+            "_meta.*", "a.b", "[0]",
         ]
         var random = RandomSource(seed: 5)
         for _ in 0..<5_000 {
             let text = (0..<Int.random(in: 0...20, using: &random)).map { _ in pieces.randomElement(using: &random)! }
-            guard let statement = try? SQLStatement("SELECT " + text.joined(separator: " ")) else { continue }
+            let spaced = text.map { Bool.random(using: &random) ? $0 : $0 + " " }.joined()
+            guard let statement = try? SQLStatement("SELECT " + spaced) else { continue }
             _ = statement.text(adding: ", 1 ")
         }
     }

@@ -103,7 +103,7 @@ package struct SQLStatement: Sendable {
         var position = 0
         var edits = edits[...]
         if !addition.isEmpty {
-            let index = edits.firstIndex { $0.range.lowerBound >= columnsEnd } ?? edits.endIndex
+            let index = edits.firstIndex { $0.range.upperBound > columnsEnd } ?? edits.endIndex
             edits = (edits[..<index] + [(columnsEnd..<columnsEnd, addition)] + edits[index...])[...]
         }
         for edit in edits {
