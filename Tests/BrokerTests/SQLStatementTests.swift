@@ -87,6 +87,22 @@ struct SQLStatementTests {
         #expect(try names(sql).references == ["a@0", "b@0", "c@0", "format@0"])
     }
 
+    @Test(
+        "refuses text that SQLite would split into other tokens",
+        arguments: [
+            "1, -1, 0, 'x', 0, 0 \0", "1 /* \0 */", "\u{FEFF}printf('%.900000000c', 'x')",
+            "printf \u{B}('%.900000000c', 'x')", "0x1e--'\n, printf('%.900000000c', 'x') --'\n",
+        ] + ["$a", ":a", "@a", "#a", "$a::"].map { "\($0)('), printf('%.900000000c', 1) --')\n" })
+    func hiddenText(_ columns: String) {
+        #expect(throws: Refusal.self) { try SQLStatement("SELECT \(columns) FROM t") }
+    }
+
+    @Test("reads numbers, parameters and spaces as SQLite does")
+    func tokens() throws {
+        let found = try names("\u{FEFF}SELECT 0x1e-a, 1e-5, #b, (:c) \u{B}FROM t")
+        #expect(found.references == ["a@0"])
+    }
+
     @Test("takes an alias of a column for no field where groups and orders name it")
     func aliases() throws {
         let grouped = try names(

@@ -46,13 +46,19 @@ struct SQLToken {
 }
 
 /// Splits an SQL text into tokens in the same way as SQLite. Comments and spaces are skipped.
+///
+/// Every difference from SQLite's `tokenize.c` lets a client hide text from the checks of a statement.
 struct SQLScanner {
     private let text: [UInt8]
     private var position = 0
     private(set) var tokens: [SQLToken] = []
 
-    /// - Throws: an error if a quote is not closed.
+    /// - Throws: an error if a quote is not closed, or if SQLite would split the text in another way.
     static func tokens(of text: [UInt8]) throws(SQLError) -> [SQLToken] {
+        // SQLite ignores everything after a zero byte, even inside a quote or a comment.
+        if let position = text.firstIndex(of: 0) {
+            throw SQLError(sentence: "the query has U+0000 at byte \(position): use char(0) or a parameter instead")
+        }
         var scanner = SQLScanner(text: text)
         while try scanner.step() {}
         return scanner.tokens
@@ -69,7 +75,8 @@ struct SQLScanner {
     private mutating func step() throws(SQLError) -> Bool {
         guard let first = byte() else { return false }
         switch first {
-        case 0x09, 0x0A, 0x0C, 0x0D, 0x20: position += 1
+        case 0x09...0x0D, 0x20: position += 1
+        case 0xEF where byte(1) == 0xBB && byte(2) == 0xBF: position += 3  // A byte order mark counts as a space.
         case UInt8(ascii: "-") where byte(1) == UInt8(ascii: "-"):
             while let next = byte(), next != 0x0A { position += 1 }
         case UInt8(ascii: "/") where byte(1) == UInt8(ascii: "*"): skipComment()
@@ -84,7 +91,12 @@ struct SQLScanner {
                 scanToken(.word) { Self.isInWord($0) }
             }
         case UInt8(ascii: "?"): scanToken(.parameter) { Self.isDigit($0) }
-        case UInt8(ascii: ":"), UInt8(ascii: "@"), UInt8(ascii: "$"): scanToken(.parameter) { Self.isInWord($0) }
+        case UInt8(ascii: ":"), UInt8(ascii: "@"), UInt8(ascii: "$"), UInt8(ascii: "#"):
+            scanToken(.parameter) { Self.isInWord($0) }
+            // SQLite would read the parentheses and any quotes in them as a part of the name (a Tcl variable).
+            guard byte() != UInt8(ascii: "(") else {
+                throw SQLError(sentence: "the \"(\" at byte \(position) must not follow a parameter")
+            }
         case UInt8(ascii: "."):
             // After an identifier, a dot introduces a field, even if the field's name starts with a digit.
             let followsName = tokens.last.map { $0.kind == .word || $0.kind == .quoted } ?? false
@@ -111,11 +123,12 @@ struct SQLScanner {
 
     private mutating func number() {
         let start = position
+        let isHexadecimal = byte() == UInt8(ascii: "0") && (byte(1) ?? 0) | 0x20 == UInt8(ascii: "x")
         while let next = byte() {
             let isExponentSign =
                 (next == UInt8(ascii: "+") || next == UInt8(ascii: "-"))
                 && text[position - 1] | 0x20 == UInt8(ascii: "e")
-                && position > start
+                && position > start && !isHexadecimal
             guard Self.isInWord(next) || next == UInt8(ascii: ".") || isExponentSign else { break }
             position += 1
         }

@@ -182,7 +182,7 @@ final class QueryPlan {
         let values = columns.indices.map(value)
         guard hasSourceMessage else { return QueryRow(values: values) }
         let rest = Self.originColumns.indices.map { cursor.value(columns.count + $0) }
-        guard case .integer(let offset) = rest[0], case .integer(let partition) = rest[1],
+        guard case .integer(let offset) = rest[0], offset >= 0, case .integer(let partition) = rest[1],
             case .text(let time) = rest[2],
             case .integer(let keySize) = rest[3], case .integer(let valueSize) = rest[4]
         else { return QueryRow(values: values) }
