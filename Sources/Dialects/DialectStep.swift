@@ -43,5 +43,14 @@ package struct BranchID: Hashable, Comparable, Sendable {
         self.rawValue = rawValue
     }
 
+    /// Returns the next id that is not in use. Ids wrap around, so a very old branch can still have the next number.
+    ///
+    /// - Parameter isUsed: must be true for at most ``limit`` ids.
+    package func next(skipping isUsed: (BranchID) -> Bool) -> BranchID {
+        var next = self
+        repeat { next = BranchID(rawValue: next.rawValue &+ 1) } while isUsed(next)
+        return next
+    }
+
     package static func < (left: BranchID, right: BranchID) -> Bool { left.rawValue < right.rawValue }
 }

@@ -116,7 +116,7 @@ package final class GraphQLConversation: Dialect {
                 .send(GraphQLMessage.error(id, [GraphQLError(.subscriptionLimit(BranchID.limit), at: nil, path: [])]))
             ]
         }
-        lastNumber &+= 1
+        lastNumber = BranchID(rawValue: lastNumber).next { numbers[$0.rawValue] != nil }.rawValue
         let number = lastNumber
         do throws(GraphQLError) {
             try checkSize(adding: plan)

@@ -4,7 +4,7 @@ import Model
 /// The subscriptions of one conversation. Each subscription has its own session (a branch).
 struct RustyDBSubscriptions {
     private var subscriptions: [BranchID: Subscription] = [:]
-    private var lastNumber: UInt32 = 0
+    private var lastBranch = BranchID(rawValue: 0)
 
     struct Subscription {
         /// The client-assigned id with its quotes, exactly as sent; `nil` for none.
@@ -25,8 +25,8 @@ struct RustyDBSubscriptions {
             throw .invalidMessage(
                 "the id \(String(decoding: id, as: UTF8.self)) is already used by another subscription")
         }
-        lastNumber &+= 1
-        let branch = BranchID(rawValue: lastNumber)
+        let branch = lastBranch.next { subscriptions[$0] != nil }
+        lastBranch = branch
         subscriptions[branch] = Subscription(id: id, topics: topics, waiting: topics.count)
         return branch
     }
