@@ -69,6 +69,12 @@ package protocol Dialect: AnyObject {
     ///   session.
     func steps(for notice: Notice, on branch: BranchID?) -> [DialectStep]
 
+    /// Returns the event for a notice that delivers a message, in parts. The caller must send the event, and must not
+    /// pass the notice to ``steps(for:on:)`` too. If the result is nil, the call has changed nothing.
+    ///
+    /// By default, only ``Notice/event(_:)`` has parts. Its body is what fan-out sends.
+    func parts(of notice: Notice) -> EventParts?
+
     /// Returns the steps to take when the delay of the last ``DialectStep/wake(after:)`` has elapsed.
     func stepsWhenDue() -> [DialectStep]
 
@@ -103,6 +109,11 @@ extension Dialect {
     package var requestsPerSecond: Int? { nil }
 
     package func steps(forBinary bytes: [UInt8]) -> [DialectStep]? { nil }
+
+    package func parts(of notice: Notice) -> EventParts? {
+        guard case .event(let item) = notice, encoding != .none else { return nil }
+        return EventParts(item, body: encoding)
+    }
 
     package func stepsWhenDue() -> [DialectStep] { [] }
 

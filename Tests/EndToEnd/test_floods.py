@@ -134,6 +134,19 @@ def test_a_burst_is_encoded_for_a_filtered_subscription_only_as_the_client_reads
         assert [frame["offset"] for frame in itertools.islice(frames(wire), 25)] == list(range(1, 26))
 
 
+def test_members_of_groups_share_one_compressed_copy_of_a_large_message(node, connect_client):
+    members = [connect_client(node, ANN) for _ in range(3)]
+    members[0].create("jobs")
+    for number, member in enumerate(members):
+        member.subscribe("jobs", group=f"group-{number}")
+    before = node.metric("roost_compression_bytes_before_total")
+    members[0].publish("jobs", LARGE)
+    for number, member in enumerate(members):
+        event = member.event()
+        assert (event["group"], event["data"]) == (f"group-{number}", LARGE)
+    assert len(LARGE) < node.metric("roost_compression_bytes_before_total") - before < 2 * len(LARGE)
+
+
 def test_an_event_stream_holds_back_little_output_while_it_subscribes(node, connect_client):
     create_rooms(node, 1_000)
     publisher = connect_client(node, ANN)

@@ -125,15 +125,18 @@ enum LiveConsumers {
     private static func text(_ delivery: ConsumerDelivery, _ variant: LiveConversation.Variant) -> [UInt8] {
         guard let message = delivery.item.record.message else { preconditionFailure("only messages are delivered") }
         var writer = JSONWriter(reservingCapacity: message.payload.count + 384)
-        LiveEvents.write(message, of: delivery.item.record, variant, to: &writer) { writer in
-            write(delivery.guarantee, group: delivery.subscriptions.first?.id.group, to: &writer)
-            guard delivery.guarantee != .unacknowledged else { return }
-            writer.key("delivery")
-            writer.unsigned(UInt64(delivery.number))
-            writer.key("redelivered")
-            writer.bool(delivery.isRedelivery)
-        }
+        LiveEvents.write(message, of: delivery.item.record, variant, to: &writer) { writeFields(of: delivery, to: &$0) }
         return writer.bytes
+    }
+
+    /// Writes the fields that a consumer adds to an event.
+    static func writeFields(of delivery: ConsumerDelivery, to writer: inout JSONWriter) {
+        write(delivery.guarantee, group: delivery.subscriptions.first?.id.group, to: &writer)
+        guard delivery.guarantee != .unacknowledged else { return }
+        writer.key("delivery")
+        writer.unsigned(UInt64(delivery.number))
+        writer.key("redelivered")
+        writer.bool(delivery.isRedelivery)
     }
 
     private static func write(_ guarantee: DeliveryGuarantee, group: String?, to writer: inout JSONWriter) {

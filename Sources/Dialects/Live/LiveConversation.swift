@@ -85,6 +85,16 @@ package final class LiveConversation: TranslatingDialect {
         return LiveNotices.text(notice, variant)
     }
 
+    package func parts(of notice: Notice) -> EventParts? {
+        switch notice {
+        case .event(let item): EventParts(item, body: encoding)
+        case .work(let work): LiveEvents.parts(work.item, variant) { LiveGroups.writeFields(of: work, to: &$0) }
+        case .consumer(.delivery(let delivery)):
+            LiveEvents.parts(delivery.item, variant) { LiveConsumers.writeFields(of: delivery, to: &$0) }
+        default: nil
+        }
+    }
+
     /// Parses the requests in a batch. Each gets a number that identifies its responses.
     private func openBatch(_ message: LiveMessage) throws(Refusal) -> [Request] {
         let items = try batches.items(of: message)

@@ -11,6 +11,34 @@ enum LiveEvents {
         return writer.bytes
     }
 
+    /// Splits an event into the fields that all receivers get, and those that `more` writes. `more` must write at least
+    /// one field.
+    static func parts(
+        _ item: Sequenced, _ variant: LiveConversation.Variant, more: (inout JSONWriter) -> Void
+    ) -> EventParts {
+        var writer = JSONWriter()
+        writer.beginObject()
+        more(&writer)
+        writer.endObject()
+        // The body lacks its closing brace. The tail continues that object, so a comma replaces its opening brace.
+        var tail = writer.bytes
+        tail[0] = UInt8(ascii: ",")
+        let id: UInt8 =
+            switch variant {
+            case .plain: 5
+            case .base64: 6
+            case .compact: 7
+            }
+        let body = EventEncoding(id: id) { item in
+            var item = item
+            item.isSnapshot = false
+            var bytes = text(item, variant)
+            bytes.removeLast()
+            return bytes
+        }
+        return EventParts(item, body: body, tail: tail)
+    }
+
     static func write(
         _ message: Message, of record: Record, _ variant: LiveConversation.Variant, isSnapshot: Bool = false,
         to writer: inout JSONWriter, more: (inout JSONWriter) -> Void = { _ in }

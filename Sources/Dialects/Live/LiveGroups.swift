@@ -38,16 +38,19 @@ enum LiveGroups {
             preconditionFailure("only messages are delivered to groups")
         }
         var writer = JSONWriter(reservingCapacity: message.payload.count + 384)
-        LiveEvents.write(message, of: work.item.record, variant, to: &writer) { writer in
-            writer.key("group")
-            writer.string(work.group)
-            guard let number = work.acknowledgementID else { return }
-            writer.key("attempt")
-            writer.integer(Int64(work.attempt))
-            writer.key("ackId")
-            writer.string(String(number, radix: 36))
-        }
+        LiveEvents.write(message, of: work.item.record, variant, to: &writer) { writeFields(of: work, to: &$0) }
         return writer.bytes
+    }
+
+    /// Writes the fields that a group adds to an event.
+    static func writeFields(of work: DeliveryNotice, to writer: inout JSONWriter) {
+        writer.key("group")
+        writer.string(work.group)
+        guard let number = work.acknowledgementID else { return }
+        writer.key("attempt")
+        writer.integer(Int64(work.attempt))
+        writer.key("ackId")
+        writer.string(String(number, radix: 36))
     }
 
     /// Writes the `data` fields of the response to `ack`. The caller has already opened the JSON object.

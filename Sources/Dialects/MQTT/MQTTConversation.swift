@@ -98,6 +98,11 @@ package final class MQTTConversation: Dialect {
         }
     }
 
+    package func parts(of notice: Notice) -> EventParts? {
+        guard case .connected = stage else { return nil }
+        return session?.parts(of: notice, encoder)
+    }
+
     package func stepsWhenDue() -> [DialectStep] {
         runTurn { turn throws(MQTTFailure) in
             guard case .connected = stage else {

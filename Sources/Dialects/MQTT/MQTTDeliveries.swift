@@ -22,6 +22,20 @@ struct MQTTDeliveries {
         let isSent = send(delivery, at: now, &turn)
         guard delivery.guarantee > .unacknowledged else { return }
         guard isSent else { return turn.request(.consumer(.acknowledge(delivery.number))) }
+        expectAcknowledgement(of: delivery)
+    }
+
+    /// Like ``deliver(_:at:_:)``, but returns the packet in parts. Returns nil and changes nothing if the message is a
+    /// stored retained message, or if it cannot be sent to this client.
+    mutating func parts(of delivery: ConsumerDelivery, at now: WallTime, _ encoder: MQTTEncoder) -> EventParts? {
+        guard delivery.tag.isEmpty, let head = encode(delivery, encoder.version, at: now, with: encoder.head) else {
+            return nil
+        }
+        if delivery.guarantee > .unacknowledged { expectAcknowledgement(of: delivery) }
+        return EventParts(delivery.item, head: head, body: .mqttPayload)
+    }
+
+    private mutating func expectAcknowledgement(of delivery: ConsumerDelivery) {
         expected[delivery.number] = delivery.guarantee == .atLeastOnce ? .puback : .pubrec
     }
 
@@ -56,10 +70,25 @@ struct MQTTDeliveries {
     }
 
     private mutating func send(_ delivery: ConsumerDelivery, at now: WallTime, _ turn: inout MQTTTurn) -> Bool {
+        let encoder = turn.encoder
+        let packet = encode(delivery, encoder.version, at: now) { packet in
+            let bytes = encoder.publish(packet)
+            return bytes.count <= encoder.packetLimit ? bytes : nil
+        }
+        return packet.map { turn.send($0) } ?? false
+    }
+
+    /// Encodes a delivery, with a topic alias if possible. Returns nil if the message cannot be sent to this client.
+    ///
+    /// - Parameter bytes: encodes a packet; returns nil if the packet is too large.
+    private mutating func encode(
+        _ delivery: ConsumerDelivery, _ version: MQTTVersion, at now: WallTime,
+        with bytes: (MQTTPacket.Publish) -> [UInt8]?
+    ) -> [UInt8]? {
         let isFromStore = !delivery.tag.isEmpty
         guard let message = isFromStore ? RetainedMessage(row: delivery.item)?.message : delivery.item.record.message,
-            var packet = MQTTPacket.Publish(message, turn.encoder.version, at: now)
-        else { return false }
+            var packet = MQTTPacket.Publish(message, version, at: now)
+        else { return nil }
         (packet.qos, packet.id) = (MQTTQoS(delivery.guarantee), delivery.number)
         packet.isDuplicate = delivery.isRedelivery && packet.qos > .atMostOnce
         packet.isRetained = isFromStore
@@ -76,11 +105,11 @@ struct MQTTDeliveries {
             var aliased = packet
             aliased.properties.append(.topicAlias, number: alias)
             if known != nil { aliased.topic = "" }
-            if turn.send(turn.encoder.publish(aliased)) {
+            if let encoded = bytes(aliased) {
                 aliases[message.topic] = alias
-                return true
+                return encoded
             }
         }
-        return turn.send(turn.encoder.publish(packet))
+        return bytes(packet)
     }
 }

@@ -88,6 +88,9 @@ extension EventEncoding {
             return packet.map(MQTTEncoder(version).publish) ?? []
         }
     }
+
+    /// Only the payload of a PUBLISH. It is the same for all subscribers.
+    static let mqttPayload = EventEncoding(id: 42, isBinary: true) { $0.record.message?.payload ?? [] }
 }
 
 extension MQTTQoS {

@@ -77,6 +77,17 @@ struct MQTTSession {
         }
     }
 
+    /// See ``Dialect/parts(of:)``.
+    mutating func parts(of notice: Notice, _ encoder: MQTTEncoder) -> EventParts? {
+        switch notice {
+        case .event(let item):
+            let packet = item.record.message.flatMap { MQTTPacket.Publish($0, encoder.version, at: context.clock()) }
+            return packet.flatMap(encoder.head).map { EventParts(item, head: $0, body: .mqttPayload) }
+        case .consumer(.delivery(let delivery)): return deliveries.parts(of: delivery, at: context.clock(), encoder)
+        default: return nil
+        }
+    }
+
     mutating func receive(_ notice: Notice, _ turn: inout MQTTTurn) throws(MQTTFailure) {
         switch notice {
         case .event(let item):

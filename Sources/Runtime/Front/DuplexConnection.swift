@@ -133,6 +133,7 @@ class DuplexConnection: ClientConnection {
 
     override func notify(_ notice: Notice) {
         if case .tokenExpiring = notice { renewLogin() }
+        if notice.hasLargeMessage, let parts = dialect.parts(of: notice) { return write(parts) }
         guard let translator else { return performUnrequested(dialect.steps(for: notice, on: nil)) }
         if let text = translator.encode(notice) { write(frame(.text, text)) }
     }
@@ -140,9 +141,16 @@ class DuplexConnection: ClientConnection {
     /// Sends a notice of an additional session (``BranchID``) to the client, unless that session has ended.
     func notify(_ notice: Notice, on branch: BranchID) {
         guard let form = form(of: branch) else { return }
-        if case .event(let item) = notice { return write(frame(form.body.opcode, form.text(of: item))) }
-        performUnrequested(dialect.steps(for: notice, on: branch))
+        guard case .event(let item) = notice else { return performUnrequested(dialect.steps(for: notice, on: branch)) }
+        if item.isLarge {
+            write(EventParts(item, in: form))
+        } else {
+            write(frame(form.body.opcode, form.text(of: item)))
+        }
     }
+
+    /// Writes a large event. Its body is shared with the other receivers on this loop.
+    func write(_ parts: EventParts) { write(buffers: frame(parts, around: loop.body(of: parts, window: window))) }
 
     /// Performs actions of the protocol adapter that are not a response to a client's message. Their output does not
     /// count towards `unreadReplyLimit`.
@@ -178,6 +186,11 @@ class DuplexConnection: ClientConnection {
     /// Wraps a message that goes only to this client. This default adds no frame, because only WebSocket needs one.
     func frame(_ opcode: Opcode, _ message: [UInt8]) -> ByteBuffer {
         ByteBuffer(bytes: message)
+    }
+
+    /// Like ``frame(_:_:)``, but does not copy the body.
+    func frame(_ parts: EventParts, around body: SharedBody) -> [ByteBuffer] {
+        body.buffers(head: parts.head, tail: parts.tail)
     }
 
     /// Writes a reply. If the client is congested, the bytes count towards `unreadReplyLimit`.

@@ -21,6 +21,7 @@ package final class FrontLoop {
     let port: FrontPort
     var counters = FrontCounters()
     var compressor: FrameCompressor
+    var bodyCache = BodyCache()
     var hub = Hub()
     var owners: [SessionOwner?] = []
     /// The encodings and framings that the clients of this loop use, by index. See ``WireForm``.
@@ -496,6 +497,8 @@ package final class FrontLoop {
 
     private func ping() {
         pingRound = (pingRound + 1) % Self.pingRounds
+        // An idle loop should not keep large messages in memory.
+        bodyCache = BodyCache()
         shard.shareUsers(at: settings.clock(), into: &effects)
         executeEffects()
         let now = settings.clock().monotonic

@@ -70,7 +70,11 @@ final class StreamConnection: ClientConnection {
     // MARK: To the client
 
     override func notify(_ notice: Notice) {
-        perform(stream.steps(for: notice, on: nil))
+        guard head == nil, notice.hasLargeMessage, let parts = stream.parts(of: notice) else {
+            return perform(stream.steps(for: notice, on: nil))
+        }
+        let body = loop.body(of: parts, window: nil)
+        write(buffers: body.buffers(head: parts.head, tail: parts.tail + stream.ending(of: parts.item)))
     }
 
     override func reply(_ reply: Reply, to reference: RequestReference) {

@@ -206,6 +206,10 @@ final class WebSocketConnection: DuplexConnection {
         loop.compressor.frame(opcode, message, window: window, counting: &loop.counters)
     }
 
+    override func frame(_ parts: EventParts, around body: SharedBody) -> [ByteBuffer] {
+        body.frame(parts.body.opcode, head: parts.head, tail: parts.tail)
+    }
+
     override func reply(_ reply: Reply, to reference: RequestReference) {
         if isUnauthenticated, case .authenticated = reply {
             isUnauthenticated = false

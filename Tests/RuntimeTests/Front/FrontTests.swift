@@ -211,6 +211,30 @@ struct FrontTests {
         }
     }
 
+    @Test("encodes a large message once for all filtered subscriptions")
+    func sharesLargeMessages() async throws {
+        try await FrontFixture.run { fixture in
+            let port = fixture.front.ports[0]
+            let admin = Principal(user: "op", roles: [AccessPolicy.admin])
+            let topic = try TopicName("news")
+            _ = await port.perform(.createTopic(Command.CreateTopic(name: topic)), as: admin)
+            let subscribe = #"{"id":1,"method":"subscribe","attributes":{"topicName":"news","filters":{"kind":"a"}}}"#
+            let payload = #"{"kind":"a","text":"\#(String(repeating: "x", count: 10_000))"}"#
+            try await connected(fixture) { first in
+                try await connected(fixture) { second in
+                    for client in [first, second] {
+                        try await sendFrame(client, .text, subscribe)
+                        #expect(try await next(client)?.contains(#""ok":true"#) == true)
+                    }
+                    let publish = Command.Publish(topic: topic, payload: Array(payload.utf8))
+                    _ = await port.perform(.publish(publish), as: admin)
+                    for client in [first, second] { #expect(try await next(client)?.contains(payload) == true) }
+                    #expect(await port.figures().counters[.encodings] == 1)
+                }
+            }
+        }
+    }
+
     @Test("reads from its clients while other loops publish without a pause")
     func endlessMail() async throws {
         let mail = EndlessMail()

@@ -60,11 +60,21 @@ struct MQTTEncoder {
             ?? packet(kind, id.bytes, MQTTProperties(), payload: codes)
     }
 
-    func publish(_ publish: MQTTPacket.Publish) -> [UInt8] {
+    func publish(_ publish: MQTTPacket.Publish) -> [UInt8] { self.publish(publish, omitsPayload: false) }
+
+    /// Encodes the part of a PUBLISH that comes before the payload. Returns nil if the whole packet would exceed the
+    /// client's size limit.
+    func head(of publish: MQTTPacket.Publish) -> [UInt8]? {
+        let head = self.publish(publish, omitsPayload: true)
+        return head.count + publish.payload.count <= packetLimit ? head : nil
+    }
+
+    private func publish(_ publish: MQTTPacket.Publish, omitsPayload: Bool) -> [UInt8] {
         var header = ByteWriter()
         header.mqttField(publish.topic.utf8)
         if publish.qos > .atMostOnce { header.u16(publish.id) }
-        var bytes = packet(.publish, header.bytes, publish.properties, payload: publish.payload)
+        var bytes = packet(
+            .publish, header.bytes, publish.properties, payload: publish.payload, omitsPayload: omitsPayload)
         bytes[0] |= publish.qos.rawValue << 1
         if publish.isDuplicate { bytes[0] |= 8 }
         if publish.isRetained { bytes[0] |= 1 }
@@ -84,17 +94,18 @@ struct MQTTEncoder {
     }
 
     private func packet(
-        _ kind: MQTTPacket.Kind, _ header: [UInt8], _ properties: MQTTProperties?, payload: [UInt8] = []
+        _ kind: MQTTPacket.Kind, _ header: [UInt8], _ properties: MQTTProperties?, payload: [UInt8] = [],
+        omitsPayload: Bool = false
     ) -> [UInt8] {
         var encoded = ByteWriter(reservingCapacity: 0)
         if version == .v5 { properties?.write(to: &encoded) }
         let length = header.count + encoded.bytes.count + payload.count
-        var writer = ByteWriter(reservingCapacity: length + 5)
+        var writer = ByteWriter(reservingCapacity: length + 5 - (omitsPayload ? payload.count : 0))
         writer.u8(kind.firstByte)
         writer.varint(UInt64(length))
         writer.raw(header)
         writer.raw(encoded.bytes)
-        writer.raw(payload)
+        if !omitsPayload { writer.raw(payload) }
         return writer.bytes
     }
 }

@@ -19,6 +19,8 @@ final class Backlog {
     fileprivate enum Entry {
         case notice(Notice, session: ConnectionID)
         case bytes(ByteBuffer, frames: Int)
+        /// One frame in several buffers. It is written or discarded as a whole.
+        case buffers([ByteBuffer])
         /// A reply to a request. Unlike other entries, it is still sent if the connection closes and discards its
         /// backlog.
         case reply(ByteBuffer, frames: Int)
@@ -33,6 +35,8 @@ final class Backlog {
 
     /// Adds encoded output to the end of the backlog, so that it does not overtake the waiting messages.
     func append(_ bytes: ByteBuffer, frames: Int) { entries.append(.bytes(bytes, frames: frames)) }
+
+    func append(buffers: [ByteBuffer]) { entries.append(.buffers(buffers)) }
 
     /// Marks the output that was just added as a reply.
     func markLastAsReply() {
@@ -114,6 +118,7 @@ extension ClientConnection {
             while stage == .open, loop.counters[.bytesSent] < end, let entry = backlog.entries.popFirst() {
                 switch entry {
                 case .notice(let notice, let session): loop.write(notice, to: session)
+                case .buffers(let buffers): enqueue(buffers: buffers)
                 case .bytes(let bytes, let frames), .reply(let bytes, let frames): enqueue(bytes, frames: frames)
                 }
             }

@@ -19,6 +19,30 @@ extension ClientConnection {
         if outbound.queue.isEmpty { loop.stopDirectSend(connection) }
         outbound.queue.append(bytes)
         outbound.queuedBytes += bytes.readableBytes
+        sendOrScheduleQueue()
+    }
+
+    /// Writes one frame that consists of several buffers. The buffers may be shared with other connections.
+    func write(buffers: [ByteBuffer]) {
+        guard stage == .open, let connection else { return }
+        loop.excludeFromBatch(connection)
+        enqueue(buffers: buffers)
+    }
+
+    /// Queues all buffers of one frame before it sends any of them. Sending can cause other output, such as a pong,
+    /// which must not land inside the frame.
+    func enqueue(buffers: [ByteBuffer]) {
+        guard stage == .open, let connection, context != nil else { return }
+        if let backlog, !backlog.isWriting { return backlog.append(buffers: buffers) }
+        let size = buffers.reduce(0) { $0 + $1.readableBytes }
+        count(size, 1)
+        if outbound.queue.isEmpty { loop.stopDirectSend(connection) }
+        outbound.queue += buffers
+        outbound.queuedBytes += size
+        sendOrScheduleQueue()
+    }
+
+    private func sendOrScheduleQueue() {
         // If too much output is being held back (`isOutputHeld`), send it now. The usual backpressure does not apply to
         // held output, so it could otherwise grow without limit.
         if outbound.queuedBytes > Backlog.threshold { releaseOutput() }
@@ -64,7 +88,7 @@ extension ClientConnection {
 
     /// Writes the queue to the socket. Bytes that the socket does not accept go through the channel.
     private func sendQueue() {
-        guard !isOutputHeld else { return }
+        guard !isOutputHeld, !outbound.isWritingToChannel else { return }
         guard outbound.isDirect, let descriptor = outbound.descriptor else { return writeToChannel() }
         while !outbound.queue.isEmpty {
             let gathered = outbound.queue.prefix(gatherLimit)
@@ -84,6 +108,7 @@ extension ClientConnection {
     private func writeToChannel() {
         guard let context else { return }
         var rest = outbound.takeAll()[...]
+        outbound.isWritingToChannel = true
         while let first = rest.popFirst() {
             var bytes = first
             while bytes.readableBytes < Outbound.shortWrite, let next = rest.first,
@@ -105,6 +130,7 @@ extension ClientConnection {
             }
             context.write(wrapOutboundOut(bytes), promise: written)
         }
+        outbound.isWritingToChannel = false
         context.flush()
     }
 

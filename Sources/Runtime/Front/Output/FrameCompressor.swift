@@ -26,9 +26,15 @@ struct FrameCompressor: ~Copyable {
     mutating func frame(
         _ opcode: Opcode, _ message: [UInt8], window: DeflateWindow?, counting counters: inout FrontCounters
     ) -> ByteBuffer {
-        guard let window, message.count >= threshold, spentBytes < Self.bytesPerTick else {
-            return whole(opcode, message, isCompressed: false)
-        }
+        let compressed = compress(message, window: window, counting: &counters)
+        return whole(opcode, compressed ?? message, isCompressed: compressed != nil)
+    }
+
+    /// Compresses a message. Returns nil if it must be sent uncompressed.
+    mutating func compress(
+        _ message: [UInt8], window: DeflateWindow?, counting counters: inout FrontCounters
+    ) -> [UInt8]? {
+        guard let window, message.count >= threshold, spentBytes < Self.bytesPerTick else { return nil }
         spentBytes += message.count
         let compressed =
             switch window {
@@ -39,7 +45,7 @@ struct FrameCompressor: ~Copyable {
         counters[.compressions] += 1
         counters[.bytesBeforeCompression] += UInt64(message.count)
         counters[.bytesAfterCompression] += UInt64(isSmaller ? compressed.count : message.count)
-        return whole(opcode, isSmaller ? compressed : message, isCompressed: isSmaller)
+        return isSmaller ? compressed : nil
     }
 }
 

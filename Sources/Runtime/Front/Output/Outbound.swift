@@ -25,6 +25,9 @@ struct Outbound {
     /// It is not counted if `descriptor` is nil.
     var unfinishedWrites = 0
     var isFlushPending = false
+    /// Whether buffers are being passed to the NIO channel. That can make the connection congested, and so cause new
+    /// output. Such output waits for the next flush, because a frame may consist of several buffers.
+    var isWritingToChannel = false
 
     /// Whether the queue must be sent now, without waiting for the next flush.
     var isFull: Bool { queuedBytes > Self.queueLimit || queue.count > Self.pieceLimit }

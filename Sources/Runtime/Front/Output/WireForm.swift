@@ -10,7 +10,7 @@ import WebSocket
 /// form in use, not for each subscriber. The text always comes from an ``EventEncoding`` of the client's protocol.
 ///
 /// A message for a single connection, such as a message replayed from the log, bypasses fan-out. It arrives as a
-/// ``Notice/event(_:)`` and is encoded separately.
+/// ``Notice/event(_:)`` and is encoded separately, unless it is large (``BodyCache``).
 package enum WireForm: Equatable, Sendable {
     /// A WebSocket frame, compressed if `window` is set. All subscribers with the same form get the same bytes.
     case frame(EventEncoding, window: DeflateWindow?)
@@ -93,6 +93,17 @@ extension FrontLoop {
         }
     }
 
+    /// Returns the encoded body of a large event. It is encoded and compressed only if it is not cached.
+    func body(of parts: EventParts, window: DeflateWindow?) -> SharedBody {
+        if let known = bodyCache.body(of: parts, window: window) { return known }
+        counters[.encodings] += 1
+        let text = parts.body.encode(parts.item)
+        let compressed = compressor.compress(text, window: window, counting: &counters)
+        let body = SharedBody(compressed ?? text, isCompressed: compressed != nil)
+        bodyCache.insert(body, of: parts, window: window)
+        return body
+    }
+
     private func writeToStreams(
         _ item: Sequenced, _ encoding: EventEncoding, _ form: WireForm.Index, of members: Hub.List
     ) {
@@ -111,6 +122,10 @@ extension FrontLoop {
                 continue
             }
             guard client.admit(.event(item), for: connection) else { continue }
+            guard !item.isLarge else {
+                client.write(EventParts(item, in: form))
+                continue
+            }
             let frameKey = BranchFrame(form: form, window: client.window)
             if let frame = frames[frameKey] {
                 client.enqueue(frame)

@@ -1,0 +1,44 @@
+import Broker
+import Model
+
+/// The event for a large message, split into a body that receivers share and the bytes that are only for one receiver.
+///
+/// The client gets `head`, the encoded body and `tail` as one message.
+package struct EventParts: Sendable {
+    /// Messages with at least this many bytes are large: 4 KiB. Smaller ones are cheaper to copy than to share.
+    package static let threshold = 4_096
+
+    package let item: Sequenced
+    package let head: [UInt8]
+    package let body: EventEncoding
+    package let tail: [UInt8]
+
+    package init(_ item: Sequenced, head: [UInt8] = [], body: EventEncoding, tail: [UInt8] = []) {
+        self.item = item
+        self.head = head
+        self.body = body
+        self.tail = tail
+    }
+
+    /// The event for a branch (an additional session on a connection).
+    package init(_ item: Sequenced, in form: BranchForm) {
+        self.init(item, head: form.head, body: form.body, tail: form.tail)
+    }
+}
+
+extension Sequenced {
+    /// Whether receivers should share the encoded message. See ``EventParts``.
+    package var isLarge: Bool { record.payloadCount >= EventParts.threshold }
+}
+
+extension Notice {
+    /// Whether the notice delivers a large message. See ``EventParts``.
+    package var hasLargeMessage: Bool {
+        switch self {
+        case .event(let item): item.isLarge
+        case .work(let work): work.item.isLarge
+        case .consumer(.delivery(let delivery)): delivery.item.isLarge
+        default: false
+        }
+    }
+}
