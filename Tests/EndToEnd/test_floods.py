@@ -3,6 +3,8 @@
 import contextlib
 import itertools
 import json
+import select
+import signal
 import socket
 import ssl
 
@@ -67,6 +69,41 @@ def test_input_after_a_refusal_is_dropped_while_tls_shuts_down(tmp_path):
             for _ in range(64):
                 client.sendall(bytes(MEBIBYTE))
                 assert memory(secure.node) - before < 16 * MEBIBYTE
+
+
+@needs_openssl
+def test_a_flood_of_tls_handshakes_does_not_delay_another_address(tmp_path):
+    secure = Secure(tmp_path, *auth_flags(tmp_path, "loops: 1\n"))
+    secure.node.token = ROOT
+    context = secure.authority.context()
+    hello = ssl.MemoryBIO()
+    with pytest.raises(ssl.SSLWantReadError):
+        context.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="127.0.0.1").do_handshake()
+    hello = hello.read()
+    host, port = secure.address.split(":")
+
+    def overtakes():
+        with contextlib.ExitStack() as stack:
+            flood = [stack.enter_context(dial(secure.address)) for _ in range(300)]
+            other = stack.enter_context(socket.create_connection((host, int(port)), LIMIT, ("127.0.0.2", 0)))
+            secure.shown()  # The node has accepted all connections when a later one works.
+            answered = select.poll()
+            for each in flood:
+                answered.register(each, select.POLLIN)
+            secure.node.process.send_signal(signal.SIGSTOP)
+            try:
+                for each in (*flood, other):
+                    each.sendall(hello)
+            finally:
+                secure.node.process.send_signal(signal.SIGCONT)
+            assert other.recv(1)
+            before = len(answered.poll(0))
+            assert all(each.recv(1) for each in flood)
+            return before < len(flood) / 2
+
+    # On a busy machine, the node may answer the flood before the test has counted the answers.
+    with secure.cluster:
+        assert any(overtakes() for _ in range(5))
 
 
 def send_together(wire, messages):

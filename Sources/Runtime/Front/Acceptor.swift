@@ -54,8 +54,12 @@ final class Acceptor: ChannelInboundHandler, Sendable {
             try options?.setOption(.writeBufferWaterMark, value: marks)
             try options?.setOption(.recvAllocator, value: TransientReceiveAllocator())
             try options?.setOption(.maxMessagesPerRead, value: 1)
-            if let context = security?.value { try pipeline.addHandler(NIOSSLServerHandler(context: context)) }
             let sniffer = Sniffer(loop: loop, shared: shared, isSecure: security != nil, servesHTTP: servesHTTP)
+            if let context = security?.value {
+                let address = NetworkAddress(channel.remoteAddress)?.subscriber
+                try pipeline.addHandler(TLSThrottle(scheduler: loop.handshakes, address: address, sniffer: sniffer))
+                try pipeline.addHandler(NIOSSLServerHandler(context: context))
+            }
             try pipeline.addHandler(sniffer, name: "sniffer")
         } catch {
             // The channel has just closed.

@@ -41,6 +41,7 @@ package final class FrontLoop {
     /// Open connections that have no session yet: HTTP connections, and those whose first request has not arrived.
     private var channels: [ObjectIdentifier: (channel: any Channel, permit: ConnectionPermit)] = [:]
     let headTimeouts: HeadTimeouts
+    let handshakes: HandshakeScheduler
 
     /// The running queries of this loop's sessions.
     var queries: [QueryID: any QueryHandle] = [:]
@@ -106,6 +107,7 @@ package final class FrontLoop {
         self.exchange = exchange
         sendRing = settings.sendBatching.wantsRing ? SendRing() : nil
         pause = LoopPause(on: eventLoop)
+        handshakes = HandshakeScheduler(pause: pause)
         headTimeouts = HeadTimeouts(settings.headTimeout, on: port)
         compressor = FrameCompressor(threshold: settings.compressionThreshold)
         ledger = start.ledger

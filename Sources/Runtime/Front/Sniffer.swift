@@ -19,6 +19,8 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     private var received = ByteBuffer()
     private var timeout: HeadTimeouts.Ticket?
     private var isDecided = false
+    /// Whether any bytes have arrived. With TLS, the handshake is then complete.
+    private(set) var hasInput = false
     /// Whether another handler has taken over the connection.
     private var isReplaced = false
 
@@ -33,6 +35,9 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     }
 
     func handlerAdded(context: ChannelHandlerContext) { timeout = loop.headTimeouts.start(for: context.channel) }
+
+    /// Gives the client the full time for its request head again, unless that time is over.
+    func restartTimeout() { timeout = timeout.flatMap(loop.headTimeouts.restart) }
 
     private func cancelTimeout() {
         if let ticket = timeout.take() { loop.headTimeouts.cancel(ticket) }
@@ -56,6 +61,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
     func errorCaught(context: ChannelHandlerContext, error: any Error) { context.close(promise: nil) }
 
     func channelRead(context: ChannelHandlerContext, data: NIOAny) {
+        hasInput = true
         var bytes = unwrapInboundIn(data)
         // A request head ends with a line break, so parse only when a line break arrives. Otherwise a slow client would
         // cause a full parse every few bytes.

@@ -30,6 +30,13 @@ final class HeadTimeouts {
         return next
     }
 
+    /// Starts a timeout again. Returns its new ticket; nil if the timeout has expired or was cancelled.
+    func restart(_ ticket: Ticket) -> Ticket? {
+        guard let channel = waiting[ticket]?.channel else { return nil }
+        cancel(ticket)
+        return start(for: channel)
+    }
+
     /// Cancels a timeout. Has no effect if it has expired.
     func cancel(_ ticket: Ticket) {
         waiting[ticket] = nil

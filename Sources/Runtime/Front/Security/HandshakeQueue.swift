@@ -1,0 +1,72 @@
+import DequeModule
+
+/// Decides which of a loop's TLS connections may do its next expensive step, and when the loop must pause.
+///
+/// Addresses take turns, so one address cannot delay the others by more than a few steps. Handshakes that the node has
+/// already answered are preferred to new ones. In a reconnect storm, they would otherwise wait behind all new ones and
+/// time out, and the work for them would be wasted.
+///
+/// Each connection is in the queue at most once, so the connection limit bounds the queue. Closed connections stay only
+/// until they reach the front, which the timeout of the connections before them ensures.
+package struct HandshakeQueue<Address: Hashable, Connection> {
+    /// How long a loop works on handshakes before it serves its other sockets: 2 ms.
+    package static var turnLength: Duration { .milliseconds(2) }
+    /// How many steps of answered handshakes may run before a new handshake gets a step.
+    package static var answeredPerNew: Int { 3 }
+
+    private var new = RoundRobin()
+    private var answered = RoundRobin()
+    private var answeredInARow = 0
+    private var spent = Duration.zero
+
+    package init() {}
+
+    /// - Parameter isAnswered: whether the node has already sent something on this connection.
+    package mutating func append(_ connection: Connection, from address: Address, isAnswered: Bool) {
+        if isAnswered { answered.append(connection, from: address) } else { new.append(connection, from: address) }
+    }
+
+    /// Removes and returns the next connection, and drops closed ones on the way. Returns nil during a pause.
+    package mutating func next(isOpen: (Connection) -> Bool) -> Connection? {
+        guard spent < Self.turnLength else { return nil }
+        if answeredInARow < Self.answeredPerNew, let connection = answered.next(isOpen) {
+            answeredInARow += 1
+            return connection
+        }
+        answeredInARow = 0
+        return new.next(isOpen) ?? answered.next(isOpen)
+    }
+
+    /// Counts the time of a step. Returns whether a pause starts; the caller must then call ``endPause()`` later.
+    package mutating func count(_ time: Duration) -> Bool {
+        spent += time
+        return spent >= Self.turnLength
+    }
+
+    package mutating func endPause() { spent = .zero }
+
+    /// One queue for each address. The addresses take turns.
+    private struct RoundRobin {
+        private var queues: [Address: Deque<Connection>] = [:]
+        private var order = Deque<Address>()
+
+        mutating func append(_ connection: Connection, from address: Address) {
+            if queues.index(forKey: address) == nil { order.append(address) }
+            queues[address, default: []].append(connection)
+        }
+
+        mutating func next(_ isOpen: (Connection) -> Bool) -> Connection? {
+            while let address = order.popFirst(), var queue = queues.removeValue(forKey: address) {
+                while let connection = queue.popFirst() {
+                    guard isOpen(connection) else { continue }
+                    if !queue.isEmpty {
+                        queues[address] = queue
+                        order.append(address)
+                    }
+                    return connection
+                }
+            }
+            return nil
+        }
+    }
+}
