@@ -1,5 +1,7 @@
 """Tests the HTTP API of one node: topics, messages, login, metrics, and the OpenAPI description."""
 
+import contextlib
+import gzip
 import http.client
 import json
 import threading
@@ -7,6 +9,7 @@ import urllib.error
 import urllib.request
 from urllib.parse import quote
 
+import pytest
 from openapi_spec_validator import validate
 
 from cluster import LIMIT, Cluster, eventually
@@ -146,6 +149,25 @@ def test_pages_have_the_correct_type_and_security_headers(node):
             assert answer.headers["Content-Type"].startswith(kind), path
             assert answer.headers["X-Content-Type-Options"] == "nosniff", path
             assert answer.read()
+
+
+@pytest.mark.parametrize("path", ["/roost.js", "/console", "/openapi.json"])
+def test_built_in_files_are_compressed_and_can_be_cached(node, path):
+    with contextlib.closing(http.client.HTTPConnection(node.front, timeout=LIMIT)) as connection:
+
+        def get(headers):
+            connection.request("GET", path, headers=headers)
+            answer = connection.getresponse()
+            return answer.status, answer.headers, answer.read()
+
+        _, headers, plain = get({})
+        assert (headers["Content-Encoding"], headers["Vary"]) == (None, "Accept-Encoding")
+        tag = headers["ETag"]
+        status, headers, body = get({"If-None-Match": tag})
+        assert (status, headers["ETag"], headers["Content-Length"], body) == (304, tag, None, b"")
+        _, headers, body = get({"Accept-Encoding": "gzip", "If-None-Match": '"old"', "Origin": "http://127.0.0.1:9"})
+        assert (headers["Content-Encoding"], headers["Vary"]) == ("gzip", "Accept-Encoding, Origin")
+        assert gzip.decompress(body) == plain and len(body) < len(plain)
 
 
 def test_a_node_stops_while_clients_send_requests():

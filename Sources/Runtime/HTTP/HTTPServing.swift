@@ -115,7 +115,7 @@ struct HTTPServing: Sendable {
         // RFC 6797 §7.2: the header must not be sent over plain HTTP.
         if isSecure { response.headers[.strictTransportSecurity] = "max-age=31536000" }
         guard let origin = request.headers[.origin] else { return }
-        response.headers[.vary] = "Origin"
+        response.headers[.vary] = response.headers[.vary].map { "\($0), Origin" } ?? "Origin"
         guard authentication.value.allows(origin: origin, host: request.head.authority) else { return }
         response.headers[.accessControlAllowOrigin] = origin
         response.headers[.accessControlAllowMethods] = "GET, POST, PUT, DELETE"

@@ -26,7 +26,9 @@ struct OperationsEndpoint: Sendable {
                 .ok, Array(metrics.exposition.utf8), type: "text/plain; version=0.0.4; charset=utf-8")
         }
         for path: RouterPath in ["/openapi.json", "/api/v1/openapi.json"] {
-            router.get(path) { _, _ in Response.json(.ok, PagesEndpoint.files["/openapi.json", default: []]) }
+            router.get(path) { request, _ in
+                PagesEndpoint.response(to: request, path: "/openapi.json", type: "application/json")
+            }
         }
     }
 

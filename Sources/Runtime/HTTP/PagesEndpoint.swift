@@ -1,4 +1,5 @@
 import Assets
+import HTTPTypes
 import Hummingbird
 import HummingbirdCore
 
@@ -21,14 +22,36 @@ struct PagesEndpoint: Sendable {
         return files
     }()
 
+    /// The files are compressed once, at the first request for any of them.
+    private static let prepared = files.mapValues(StaticFile.init)
+
+    /// Answers a request for a built-in file: with 304 if the client has the file, otherwise with gzip if possible.
+    static func response(to request: Request, path: String, type: String, _ headers: HTTPFields = [:]) -> Response {
+        guard let file = prepared[path] else { preconditionFailure("\(path) is not built into the program") }
+        var headers = headers
+        headers[.cacheControl] = "no-cache"
+        headers[.eTag] = file.entityTag
+        headers[.vary] = "Accept-Encoding"
+        if file.isCached(ifNoneMatch: request.headers[.ifNoneMatch] ?? "") {
+            var response = Response(status: .notModified, headers: headers)
+            // RFC 9110 §8.6: a 304 response must not claim that the length is 0.
+            response.headers[.contentLength] = nil
+            return response
+        }
+        headers[.contentType] = type
+        let usesGzip = StaticFile.allowsGzip(acceptEncoding: request.headers[.acceptEncoding] ?? "")
+        if usesGzip { headers[.contentEncoding] = "gzip" }
+        let body = ResponseBody(byteBuffer: usesGzip ? file.gzipped : file.plain)
+        return Response(status: .ok, headers: headers, body: body)
+    }
+
     func addRoutes(to router: Router<RoostContext>) {
         // Skip the OpenAPI document, which `OperationsEndpoint` serves.
-        for (path, content) in Self.files where !path.hasSuffix(".json") {
+        for path in Self.files.keys where !path.hasSuffix(".json") {
             let type = path.hasSuffix(".js") ? "javascript" : path.hasSuffix(".css") ? "css" : "html"
-            router.get(RouterPath(path)) { _, _ in
-                Response.content(
-                    .ok, content, type: "text/\(type); charset=utf-8",
-                    [.contentSecurityPolicy: Self.policy, .cacheControl: "no-cache"])
+            router.get(RouterPath(path)) { request, _ in
+                Self.response(
+                    to: request, path: path, type: "text/\(type); charset=utf-8", [.contentSecurityPolicy: Self.policy])
             }
         }
     }
