@@ -9,7 +9,8 @@ struct Roost: AsyncParsableCommand {
         abstract: "A clustered publish/subscribe broker, and its tools.",
         discussion: """
             Exit codes: 0 success, 1 the node refused the request, 64 wrong command line, 65 messages were lost, \
-            repeated or out of order, 69 no node could be reached, 70 another error, 78 wrong configuration.
+            repeated or out of order, 69 no node could be reached, 70 another error, 75 a port is in use, \
+            78 wrong configuration.
             """,
         version: Version.text,
         subcommands: [

@@ -318,7 +318,7 @@ def test_a_violation_is_explained_on_request(node, sent, code):
 def test_an_address_that_was_asked_for_must_be_free(node, tmp_path):
     command = Node("second", tmp_path, "--mqtt-listen", node.front).command()
     done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT, check=False)
-    assert done.returncode > 0 and "choose another address with --mqtt-listen" in done.stderr
+    assert done.returncode == 75 and "choose another address with --mqtt-listen" in done.stderr
 
 
 def test_a_stopping_node_redirects_its_clients_and_keeps_their_data(topic):

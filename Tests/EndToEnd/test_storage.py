@@ -78,6 +78,14 @@ def test_a_clean_stop_keeps_accepted_messages_and_exits_with_0(alone, connect_cl
     assert [each["data"] for each in again.history(topic)] == ["kept"]
 
 
+@pytest.mark.parametrize("port", ["front", "bus", "gossip"])
+def test_a_port_in_use_is_a_temporary_failure(alone, port):
+    second = Node("second", alone.data.parent)
+    setattr(second, port, getattr(alone, port))
+    second.launch()
+    assert second.process.wait(STOP_LIMIT) == 75, second.tail()
+
+
 def test_a_folder_in_use_is_refused(alone):
     second = Node("second", alone.data.parent)
     second.data = alone.data

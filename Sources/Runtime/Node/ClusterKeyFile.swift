@@ -25,7 +25,7 @@ enum ClusterKeyFile {
         do {
             return try ClusterKeyRing(parsing: text)
         } catch {
-            throw NodeFailure("cluster key file \(file): \(error)", isConfiguration: true)
+            throw NodeFailure("cluster key file \(file): \(error)", cause: .configuration)
         }
     }
 
@@ -35,7 +35,7 @@ enum ClusterKeyFile {
         } catch {
             throw NodeFailure(
                 "the cluster key file \(path) cannot be read: \((error as NSError).localizedDescription)",
-                isConfiguration: true)
+                cause: .configuration)
         }
     }
 }

@@ -12,12 +12,29 @@ import UnixSignals
 package struct NodeFailure: Error, CustomStringConvertible {
     /// A message for the operator: what is wrong, and how to fix it.
     package let sentence: String
-    /// Whether the cause is a setting, or a file that a setting refers to.
-    package let isConfiguration: Bool
+    package let cause: Cause
 
-    package init(_ sentence: String, isConfiguration: Bool = false) {
+    package enum Cause: Sendable {
+        /// A setting is wrong, or a file that a setting refers to.
+        case configuration
+        /// Another process uses one of the node's ports. A later start may succeed.
+        case portInUse
+        case other
+
+        /// Classifies an error at startup.
+        init(of error: any Error) {
+            switch error {
+            case is AccessFileError, is SecurityFailure: self = .configuration
+            case let error as IOError where error.errnoCode == EADDRINUSE: self = .portInUse
+            case BusError.listen(_, code: EADDRINUSE), GossipError.listen(_, code: EADDRINUSE): self = .portInUse
+            default: self = .other
+            }
+        }
+    }
+
+    package init(_ sentence: String, cause: Cause = .other) {
         self.sentence = sentence
-        self.isConfiguration = isConfiguration
+        self.cause = cause
     }
 
     package var description: String { sentence }
@@ -162,7 +179,8 @@ package enum Node {
                     "the default MQTT port is unavailable: MQTT clients can use the main port", metadata: metadata)
             } catch {
                 throw NodeFailure(
-                    "\(wanted.address) cannot be used (\(error)): choose another address with \(wanted.key.flag)")
+                    "\(wanted.address) cannot be used (\(error)): choose another address with \(wanted.key.flag)",
+                    cause: NodeFailure.Cause(of: error))
             }
         }
         return listeners
@@ -242,8 +260,7 @@ package enum Node {
 
     private static func failure(_ error: any Error, _ configuration: NodeConfiguration) -> NodeFailure {
         if let failure = error as? NodeFailure { return failure }
-        return NodeFailure(
-            explained(error, configuration), isConfiguration: error is AccessFileError || error is SecurityFailure)
+        return NodeFailure(explained(error, configuration), cause: NodeFailure.Cause(of: error))
     }
 
     /// Describes an error at startup, with advice for the operator where possible.

@@ -151,8 +151,11 @@ struct Serve: AsyncParsableCommand {
                 try NodeConfiguration.load(flags: flags, file: config)
             }
         } catch let failure as NodeFailure {
-            throw failure.isConfiguration
-                ? CommandFailure.configuration(failure.sentence) : CommandFailure.broken(failure.sentence)
+            switch failure.cause {
+            case .configuration: throw CommandFailure.configuration(failure.sentence)
+            case .portInUse: throw CommandFailure.temporary(failure.sentence)
+            case .other: throw CommandFailure.broken(failure.sentence)
+            }
         }
     }
 }

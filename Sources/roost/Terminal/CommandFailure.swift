@@ -8,6 +8,8 @@ enum CommandFailure: Error {
     case unreachable(String)
     /// A reply violates the protocol, or the system failed.
     case broken(String)
+    /// A later attempt may succeed, for example when a port is free again.
+    case temporary(String)
     /// Messages were lost, repeated or out of order.
     case guaranteeViolated(String)
     /// The configuration, or a file that it names, is not valid.
@@ -19,6 +21,7 @@ enum CommandFailure: Error {
         case .guaranteeViolated: 65
         case .unreachable: 69
         case .broken: 70
+        case .temporary: 75
         case .configuration: 78
         }
     }
@@ -26,7 +29,8 @@ enum CommandFailure: Error {
     var sentence: String {
         switch self {
         case .refused(let code, let message): "\(code): \(message)"
-        case .unreachable(let reason), .broken(let reason), .guaranteeViolated(let reason), .configuration(let reason):
+        case .unreachable(let reason), .broken(let reason), .temporary(let reason), .guaranteeViolated(let reason),
+            .configuration(let reason):
             reason
         }
     }

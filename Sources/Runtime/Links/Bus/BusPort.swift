@@ -191,7 +191,7 @@ final class BusPort {
 
     /// Opens a listening socket.
     static func listen(on hostPort: HostPort, settings: BusSettings) throws(BusError) -> Int32 {
-        func failure(_ code: Int32) -> BusError { .listen(hostPort, reason: String(cString: strerror(code))) }
+        func failure(_ code: Int32) -> BusError { .listen(hostPort, code: code) }
         guard let address = GossipAddress.resolve(hostPort, family: AF_UNSPEC, numeric: false, passive: true).first
         else {
             throw failure(EADDRNOTAVAIL)

@@ -1,3 +1,4 @@
+import Glibc
 import Model
 
 /// Limits and timeouts of a bus. The defaults are based on measurements.
@@ -48,8 +49,8 @@ package enum BusError: Error, Equatable, Sendable, CustomStringConvertible {
     case portZero
     /// Messages of the configured maximum size do not fit into a frame.
     case messageLimit(Int, receiveLimit: Int)
-    /// The system rejected the listen address.
-    case listen(HostPort, reason: String)
+    /// The system rejected the listen address with this error number.
+    case listen(HostPort, code: Int32)
     /// nanomsg could not create a socket.
     case socket(reason: String)
 
@@ -58,7 +59,7 @@ package enum BusError: Error, Equatable, Sendable, CustomStringConvertible {
         case .portZero: "the bus needs a port of its own, not 0"
         case .messageLimit(let limit, let receiveLimit):
             "messages of \(limit) bytes do not fit bus frames of \(receiveLimit) bytes"
-        case .listen(let hostPort, let reason): "the bus cannot listen on \(hostPort): \(reason)"
+        case .listen(let hostPort, let code): "the bus cannot listen on \(hostPort): \(String(cString: strerror(code)))"
         case .socket(let reason): "the bus cannot open a socket: \(reason)"
         }
     }
