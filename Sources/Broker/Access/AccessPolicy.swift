@@ -101,6 +101,18 @@ package struct AccessPolicy: Equatable, Sendable {
         ).preview
     }
 
+    /// Predicts the definition of a channel's topic that its application has not created yet. Returns nil if no
+    /// reservation applies.
+    func expectedChannel(_ name: TopicName, for principal: Principal) -> TopicDefinition? {
+        guard let reservation = reservation(of: name, for: principal) else { return nil }
+        let rule = rule(for: name)
+        return TopicCreation(
+            name: name, kind: .stream, durability: .disk, owner: rule?.owner ?? reservation.owner,
+            groups: [reservation.owner],
+            settings: TopicSettings(permission: rule?.permission ?? reservation.channelPermission)
+        ).preview
+    }
+
     /// The reason why `principal` may not perform `action`; nil if it may. Pass nil for `topic` if the topic does not
     /// exist.
     package func refusal(

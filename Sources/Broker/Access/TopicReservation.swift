@@ -5,14 +5,19 @@ import Model
 package struct TopicReservation: Equatable, Sendable {
     /// The owner and the only group of the topics.
     let owner: String
+    /// The permission mask of the topics that the application itself creates.
+    let channelPermission: PermissionMask
     private let prefix: String
     private let includesDeeperLevels: Bool
 
     /// - Parameter includesDeeperLevels: whether a name can contain slashes after the prefix.
-    package init(prefix: String, includesDeeperLevels: Bool, owner: String) {
+    package init(
+        prefix: String, includesDeeperLevels: Bool, owner: String, channelPermission: PermissionMask = .standard
+    ) {
         self.prefix = prefix
         self.includesDeeperLevels = includesDeeperLevels
         self.owner = owner
+        self.channelPermission = channelPermission
     }
 
     func covers(_ name: TopicName) -> Bool {

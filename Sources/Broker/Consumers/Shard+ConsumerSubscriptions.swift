@@ -88,7 +88,7 @@ extension Shard {
                 access.refusal(
                     of: id.group == nil ? .read : .consume, on: name,
                     topics[name].map({ topics.readDefinition(of: $0) })
-                        ?? access.expectedDefinition(of: name, for: principal),
+                        ?? expectedDefinition(of: name, for: principal),
                     for: principal)
             } else if id.group != nil {
                 access.wildcardGroupRefusal(id.filter, for: principal)

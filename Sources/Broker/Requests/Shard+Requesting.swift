@@ -8,9 +8,9 @@ extension Shard {
         let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
         do throws(Refusal) {
             guard let topic = find(command.topic, &turn) else {
-                // The existence of system topics (`$…`) is not secret, so no permission is checked.
-                if command.topic.isSystem { throw .topicUnknown(command.topic) }
-                throw access.refusalOfMissing(command.topic, .write, for: principal)
+                // Every user may learn that the cluster has no translator, so that SQLatte can report it.
+                if command.topic == .translations { throw .topicUnknown(command.topic) }
+                throw refusalOfMissing(command.topic, .write, for: principal)
             }
             let refusal =
                 access.requestRefusal(on: command.topic, topics[topic].definition, for: principal)

@@ -66,8 +66,8 @@ package struct Session {
         /// Whether the subscription remains while its topic does not exist.
         var waitsForTopic = false
         var occupancy: OccupancyOptions = []
-        /// The cursors that the client sent for topics that this event loop does not know yet. Only topics that match
-        /// the wildcard are included.
+        /// The cursors that the client sent for topics that this event loop does not know yet, or that the session may
+        /// not read. Only topics that match the wildcard are included.
         var pendingCursors: [TopicName: Cursor] = [:]
         /// The number of entries in the subscription's `since` cursors that are charged to the session's limit on
         /// cursor entries. See `Cursor.excessEntryCount`.

@@ -118,7 +118,14 @@ extension Shard {
         presence.changeOccupancy(
             task.filter, of: task.connection, at: sessions[sessionIndex].address, from: old, to: task.channel.occupancy,
             &turn)
-        guard let replaced = subscriptions.insert(task, of: sessionIndex, &sessions, topics, &turn) else {
+        // A topic that the session may not read counts as missing. Otherwise, the limit on cursors would show that the
+        // topic exists.
+        var pending: [TopicName: Cursor] = [:]
+        if task.filter.exact == nil, let cursors = task.since?.cursors {
+            pending = cursors.filter { task.filter.matches($0.key) && readable($0.key, sessionIndex) == nil }
+        }
+        guard let replaced = subscriptions.insert(task, pendingCursors: pending, of: sessionIndex, &sessions, &turn)
+        else {
             return .none
         }
         if replaced.presence != task.presence {

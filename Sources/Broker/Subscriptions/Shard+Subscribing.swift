@@ -163,12 +163,14 @@ extension Shard {
         }
         if channel.waitsForTopic, action == .read, find(name, &turn) == nil {
             let principal = sessions[sessionIndex].principal
-            let expected = access.expectedDefinition(of: name, for: principal)
+            let expected = expectedDefinition(of: name, for: principal)
             if let refusal = access.refusal(of: .read, on: name, expected, for: principal) { throw refusal }
             return
         }
         let topic = try findOrCreate(name, toDo: action, defaults: channel.topicDefaults, sessionIndex, &turn)
-        if let refusal = readRefusal(sessionIndex, topic) { throw refusal }
+        guard let refusal = readRefusal(sessionIndex, topic) else { return }
+        // Name the same action as for a missing topic. Otherwise, the text would show that the topic exists.
+        throw action == .consume ? consumeRefusal(sessionIndex, topic) ?? refusal : refusal
     }
 
     /// Returns the reason why a connection cannot store another selector; nil if it can.

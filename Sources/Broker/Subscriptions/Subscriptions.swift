@@ -22,8 +22,11 @@ package struct Subscriptions {
 
     /// Activates a subscription. If the session was already subscribed to the same filter, replaces that subscription
     /// and returns it.
+    ///
+    /// - Parameter pendingCursors: see ``Session/Subscription/pendingCursors``.
     mutating func insert(
-        _ task: SubscribeTask, of sessionIndex: SessionIndex, _ sessions: inout Sessions, _ topics: Topics,
+        _ task: SubscribeTask, pendingCursors: [TopicName: Cursor], of sessionIndex: SessionIndex,
+        _ sessions: inout Sessions,
         _ turn: inout Turn
     ) -> Session.Subscription? {
         let selector = sessions[sessions.root(of: sessionIndex)].selectors.retain(task.selector)
@@ -31,11 +34,7 @@ package struct Subscriptions {
             selector: selector, holdsInterest: task.holdsInterest, presence: task.presence,
             responds: task.responds, isMember: task.group != nil, waitsForTopic: task.waitsForTopic,
             occupancy: task.channel.occupancy)
-        if task.filter.exact == nil, let cursors = task.since?.cursors {
-            subscription.pendingCursors = cursors.filter {
-                task.filter.matches($0.key) && topics.index(of: $0.key) == nil
-            }
-        }
+        subscription.pendingCursors = pendingCursors
         subscription.excessEntryCount = task.since?.excessEntryCount(in: task.filter) ?? 0
         sessions[sessionIndex].pendingCursorEntries += subscription.cursorEntryCount
         if let replaced = sessions[sessionIndex].subscriptions.updateValue(subscription, forKey: task.filter) {

@@ -39,8 +39,8 @@ extension Shard {
         let rule = access.rule(for: name)
         guard !name.isSystem || principal.hasGrant(to: .create, name), defaults != nil || rule?.isCreatedOnUse == true,
             access.refusal(of: .create, on: name, nil, for: principal) == nil,
-            access.refusal(of: action, on: name, nil, for: principal) == nil
-        else { throw access.refusalOfMissing(name, action, for: principal) }
+            access.refusal(of: action, on: name, standIn(for: name, principal), for: principal) == nil
+        else { throw refusalOfMissing(name, action, for: principal) }
         // If a client has delegated rights, only its protocol checks what it may do, so the client can create topics
         // with any names. To leave room for other clients, it may create topics only until half of the topic limit is
         // reached.
@@ -263,7 +263,7 @@ extension Shard {
     ) -> Result<TopicIndex, Refusal> {
         let principal = sessions[sessionIndex].principal
         guard let topic = find(name, &turn), let state = topics[ifKnown: topic] else {
-            return .failure(access.refusalOfMissing(name, action, for: principal))
+            return .failure(refusalOfMissing(name, action, for: principal))
         }
         let definition = action == .read ? topics.readDefinition(of: state) : state.definition
         return access.refusal(of: action, on: name, definition, for: principal).map { .failure($0) } ?? .success(topic)
@@ -276,8 +276,12 @@ extension Shard {
         if !access.isAdmin(principal), defaultOwner != principal.user,
             let refusal = refusalOfCreatingForOther(create, preview, principal)
         {
-            // Clients that create a topic unless it exists rely on this code.
-            return topics.index(of: create.name) == nil ? refusal : .topicExists(create.name)
+            // Clients that create a topic unless it exists rely on `topicExists`. It is only for the topic's users.
+            guard let existing = topics[create.name]?.definition else { return refusal }
+            let mayUse = [AccessAction.read, .write].contains {
+                access.refusal(of: $0, on: create.name, existing, for: principal) == nil
+            }
+            return mayUse ? .topicExists(create.name) : refusal
         }
         if preview.owner != defaultOwner, !access.isAdmin(principal) {
             return .permissionDenied(action: "set another owner", topic: create.name.text)

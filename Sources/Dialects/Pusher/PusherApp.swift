@@ -42,9 +42,19 @@ package final class PusherApp: Sendable {
         package var reservations: [TopicReservation] {
             let kinds = namespace.privatePrefix.isEmpty ? [] : [PusherChannel.Kind.private, .presence]
             let prefixes = [namespace.publicPrefix] + kinds.map { namespace.privatePrefix + $0.prefix }
-            return prefixes.filter { !$0.isEmpty }.map {
-                TopicReservation(prefix: $0, includesDeeperLevels: false, owner: PusherApp.owner)
+            return (prefixes + [namespace.userPrefix]).filter { !$0.isEmpty }.map {
+                TopicReservation(
+                    prefix: $0, includesDeeperLevels: $0 == namespace.userPrefix, owner: PusherApp.owner,
+                    channelPermission: permission(isSystem: $0.hasPrefix("$")))
             }
+        }
+
+        /// The permission mask of the topics that the app creates.
+        fileprivate func permission(isSystem: Bool) -> PermissionMask {
+            // On a system topic, other Roost users (guests) get at most the permissions Peek and Read. They must not
+            // get Execute, because that would allow even users without a role to send requests to the topic.
+            let guest = isSystem ? guestRights.intersection([.peek, .read]) : guestRights
+            return PermissionMask(guest: guest, owner: .all, group: PermissionMask.standard.group)
         }
 
         /// The app that a node provides when it runs without authentication. Its id is a number, because Pusher's
@@ -145,10 +155,7 @@ package final class PusherApp: Sendable {
         var defaults = TopicDefaults()
         defaults.owner = Self.owner
         defaults.retention = Retention(seconds: UInt64(PusherCacheSearch.lifetime.components.seconds))
-        // On a system topic, other Roost users (guests) get at most the permissions Peek and Read. They must not get
-        // Execute, because that would allow even users without a role to send requests to the topic.
-        let guest = topic.isSystem ? settings.guestRights.intersection([.peek, .read]) : settings.guestRights
-        defaults.permission = PermissionMask(guest: guest, owner: .all, group: PermissionMask.standard.group)
+        defaults.permission = settings.permission(isSystem: topic.isSystem)
         return defaults
     }
 }

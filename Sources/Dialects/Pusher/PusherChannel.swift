@@ -48,7 +48,8 @@ package struct PusherNamespace: Equatable, Sendable {
     /// The start of the topic names of private and presence channels; default `$pusher/APP/`. The `$` makes them system
     /// topics. A role that grants access to `#` does not cover system topics.
     package var privatePrefix: String
-    private let userPrefix: String
+    /// The start of the topic names of the channels of signed-in users.
+    let userPrefix: String
 
     /// The maximum length of a channel name. Pusher allows 164 characters, but its libraries allow 200.
     private static let nameLimit = 200

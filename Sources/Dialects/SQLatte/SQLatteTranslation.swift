@@ -8,11 +8,6 @@ import Model
 /// The request is `{"question","schema"?}`. The reply is `{"sql": …}`, a string with the SQL, or `{"error": …}`. The
 /// query runs with the permissions of the user who asked.
 enum SQLatteTranslation {
-    static let topic: TopicName = {
-        guard let topic = try? TopicName("$query/translate") else { preconditionFailure("invalid topic name") }
-        return topic
-    }()
-
     /// The timeout of a translation.
     private static let timeout: Duration = .seconds(30)
 
@@ -26,7 +21,7 @@ enum SQLatteTranslation {
             writer.string(schema)
         }
         writer.endObject()
-        return .request(Command.Ask(topic: topic, payload: writer.bytes, timeout: timeout))
+        return .request(Command.Ask(topic: .translations, payload: writer.bytes, timeout: timeout))
     }
 
     /// Returns the SQL in a translator's reply.
@@ -50,7 +45,7 @@ enum SQLatteTranslation {
         case .topicUnknown, .requestFailed(.nobody):
             .notSupported(
                 "no translator is connected; send SQL, or connect a program that answers requests on the topic "
-                    + "\"\(topic)\"")
+                    + "\"\(TopicName.translations)\"")
         default: refusal
         }
     }

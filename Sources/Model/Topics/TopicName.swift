@@ -45,6 +45,9 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
     /// The log of operators' actions. Only nodes write to it, and only users with the right to monitor can read it.
     package static let audit = TopicName(checked: "$audit")
 
+    /// The topic whose responders translate questions into SQL.
+    package static let translations = TopicName(checked: "$query/translate")
+
     /// The table with the retained message of each topic.
     package static let retained = TopicName(checked: "$retained")
 
