@@ -52,7 +52,7 @@ package protocol Dialect: AnyObject {
     var requestsPerSecond: Int? { get }
 
     /// Returns the steps for a text message. An invalid message results in a `.refuse` request, or in a step that
-    /// reports the error.
+    /// reports the error. In both cases, the connection counts the message (``NoOpMessages``).
     func steps(for text: [UInt8]) -> [DialectStep]
 
     /// Returns the steps for a binary message. `nil` if the protocol has only text messages: the connection is then

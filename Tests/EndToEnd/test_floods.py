@@ -139,6 +139,45 @@ def test_sockets_are_served_between_the_turns_of_wildcard_subscriptions(node):
     assert any(is_ping_answered_early() for _ in range(10))
 
 
+def test_sockets_are_served_during_a_flood_of_empty_messages(node):
+    create_rooms(node, 1)
+
+    def publish(text):
+        request = {"method": "publish", "attributes": {"topicName": "rooms/1", "message": text}}
+        return masked(0x81, json.dumps(request).encode())
+
+    def is_bystander_served_early():
+        with contextlib.closing(Wire(node, token=EVE)) as flooder, contextlib.closing(Wire(node, token=ANN)) as other:
+            other.say("subscribe", topicName="rooms/1", id="join")
+            other.answer("join")
+            # The node's read buffer grows with this message, so that it can read the whole flood at once.
+            flooder.say("get-topic", topicName="rooms/1", padding="x" * 500_000, id="grow")
+            flooder.answer("grow")
+            flooder.socket.sendall(publish("first") + masked(0x81, b"") * 5_000 + publish("last"))
+            texts = (frame["data"] for frame in frames(other) if frame["type"] == "event")
+            assert next(texts) == "first"
+            other.socket.sendall(publish("bystander"))
+            return [next(texts), next(texts)] == ["bystander", "last"]
+
+    # On a busy machine, the node may finish the flood before the test has sent its message.
+    assert any(is_bystander_served_early() for _ in range(10))
+
+
+def test_messages_without_a_request_count_towards_the_rate_limit(tmp_path):
+    configuration = "limits: {requests-per-second: 10}\npusher:\n  2: {key: shop, secret: secret}\n"
+    with Cluster(1, *auth_flags(tmp_path, configuration), token=ROOT) as cluster:
+        node = cluster[0]
+        with connect(f"{node.url}/mqtt", subprotocols=["mqtt"]) as client:
+            client.send(Packets(4).connect(user="ann", password=ANN))
+            client.recv(LIMIT)
+            client.socket.sendall(masked(0x82, b"") * 20)
+            eventually("the MQTT client is paused", lambda: node.metric("roost_connections_held_total") > 0)
+        with contextlib.closing(Wire(node, "/app/shop?protocol=7")) as wire:
+            wire.socket.sendall(masked(0x81, b"") * 20 + masked(0x81, b'{"event":"pusher:ping"}'))
+            events = itertools.islice((frame["event"] for frame in frames(wire)), 23)
+            assert list(events).count("pusher:error") == 21, "one for each message, and one for the rate"
+
+
 def test_a_message_is_encoded_for_many_subscriptions_only_as_the_client_reads(node, connect_client):
     publisher = connect_client(node, ANN)
     publisher.create("news")

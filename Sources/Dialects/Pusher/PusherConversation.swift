@@ -58,15 +58,9 @@ package final class PusherConversation: Dialect {
     }
 
     package func steps(for text: [UInt8]) -> [DialectStep] {
-        var steps: [DialectStep]
-        do throws(PusherError) { steps = try client?.steps(for: text, at: clock()) ?? [] } catch {
-            steps = [.send(PusherFrames.error(error.message))]
+        do throws(PusherError) { return try client?.steps(for: text, at: clock()) ?? [] } catch {
+            return [.send(PusherFrames.error(error.message))]
         }
-        if case .request = steps.first { return steps }
-        // Send a ping to the broker, which enforces the rate limit. Otherwise, a message that causes no command would
-        // not be counted.
-        steps.append(PusherRequest.silent.step(.ping))
-        return steps
     }
 
     package func steps(for reply: Reply, to reference: RequestReference) -> [DialectStep] {

@@ -50,6 +50,14 @@ class DuplexConnection: ClientConnection {
         if loop.queuedReplies.isFull, loop.queuedReplies.bytes > replyBytes { awaitControlPlane() }
     }
 
+    /// Submits the requests, and charges the messages that caused no request to the rate limit.
+    func submit(_ requests: inout [(connection: ConnectionID, request: Request)], charging noOps: inout NoOpMessages) {
+        if let connection {
+            for _ in 0..<noOps.takeCharges() { requests.append((connection, Self.rateLimitCharge)) }
+        }
+        submit(&requests)
+    }
+
     private func awaitControlPlane() {
         guard !awaitsControlPlane, stage == .open, let connection else { return }
         awaitsControlPlane = true

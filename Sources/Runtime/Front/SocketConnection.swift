@@ -26,7 +26,9 @@ final class SocketConnection: DuplexConnection {
         // the bytes contained, but nearly every message causes exactly one request.
         loop.counters[.messagesReceived] += UInt64(requests.count)
         messageRate.count += UInt64(requests.count)
-        submit(&requests)
+        var noOps = NoOpMessages()
+        noOps.note(steps, forBinaryOf: bytes.readableBytes)
+        submit(&requests, charging: &noOps)
     }
 
     /// Closes the sending side, and discards input for up to `closeTimeout`. A full close could cause a TCP reset, and

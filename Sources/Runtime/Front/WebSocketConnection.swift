@@ -13,7 +13,7 @@ final class WebSocketConnection: DuplexConnection {
     /// Bytes of messages received before authentication.
     private var unauthenticatedBytes = 0
     /// Input that is processed later, because this connection has reached its decompression limit
-    /// (``inflatedPerTurn``).
+    /// (``inflatedPerTurn``), or has sent many messages without effect (``NoOpMessages``).
     private var postponed: [UInt8] = []
     /// The latest ping received while the connection was congested.
     private var waitingPing: [UInt8]?
@@ -55,15 +55,15 @@ final class WebSocketConnection: DuplexConnection {
     private static let turnPause = TimeAmount.milliseconds(1)
 
     private func decodeOneTurn(_ bytes: UnsafeRawBufferPointer) {
-        var (taken, inflated) = (0, 0)
+        var (taken, inflated, noOps) = (0, 0, NoOpMessages())
         while taken < bytes.count {
-            guard inflated < Self.inflatedPerTurn else {
+            guard inflated < Self.inflatedPerTurn, !noOps.isTurnOver else {
                 postponed = Array(bytes[taken...])
                 setReading(false)
                 // Wait twice the usual pause, so that connections that postponed their input earlier go first.
                 return decodePostponed(at: .now() + Self.turnPause * 2)
             }
-            guard let count = decodeFrames(UnsafeRawBufferPointer(rebasing: bytes[taken...])) else { return }
+            guard let count = decodeFrames(UnsafeRawBufferPointer(rebasing: bytes[taken...]), &noOps) else { return }
             taken += count
             inflated += assembler.inflatedCount
         }
@@ -84,17 +84,19 @@ final class WebSocketConnection: DuplexConnection {
         if mayRead || stage == .closing { setReading(true) }
     }
 
-    /// Decodes frames and processes their messages. Stops early once it has decompressed `inflatedAtOnce` bytes.
+    /// Decodes frames and processes their messages. Stops early once it has decompressed `inflatedAtOnce` bytes, or
+    /// has decoded `eventsAtOnce` messages.
     ///
     /// - Returns: the number of processed bytes; nil if the client violated the protocol and the connection closes.
-    private func decodeFrames(_ bytes: UnsafeRawBufferPointer) -> Int? {
+    private func decodeFrames(_ bytes: UnsafeRawBufferPointer, _ noOps: inout NoOpMessages) -> Int? {
         var events: [MessageEvent] = []
         do throws(ProtocolViolation) {
-            let count = try assembler.receive(bytes, pausingAfter: Self.inflatedAtOnce, into: &events)
-            dispatch(events)
+            let count = try assembler.receive(
+                bytes, pausingAfter: Self.inflatedAtOnce, eventLimit: Self.eventsAtOnce, into: &events)
+            dispatch(events, &noOps)
             return count
         } catch {
-            dispatch(events)
+            dispatch(events, &noOps)
             guard stage == .open else { return nil }
             loop.counters[.violations] += 1
             switch error {
@@ -121,8 +123,10 @@ final class WebSocketConnection: DuplexConnection {
     /// How many decompressed bytes may accumulate before the messages are processed: 64 KiB, the maximum size of a
     /// read. This bounds the memory that one read can use.
     private static let inflatedAtOnce = 65_536
+    /// How many messages and control frames are processed together. One read can contain more than 10,000.
+    private static let eventsAtOnce = 512
 
-    private func dispatch(_ events: [MessageEvent]) {
+    private func dispatch(_ events: [MessageEvent], _ noOps: inout NoOpMessages) {
         guard connection != nil else { return }
         var requests: [(connection: ConnectionID, request: Request)] = []
         requests.reserveCapacity(min(events.count, 32))
@@ -135,13 +139,16 @@ final class WebSocketConnection: DuplexConnection {
                 guard stage == .open else { continue }
                 loop.counters[.messagesReceived] += 1
                 messageRate.count += 1
-                if isUnauthenticated {
-                    guard countBeforeAuthentication(text) else { continue }
-                    perform(dialect.stepsBeforeAuthentication(for: text), &requests)
-                } else if let translator, let connection {
-                    for request in translator.requests(for: text) { requests.append((connection, request)) }
+                guard !isUnauthenticated || countBeforeAuthentication(text) else { continue }
+                if !isUnauthenticated, let translator, let connection {
+                    let translated = translator.requests(for: text)
+                    noOps.note(translated)
+                    for request in translated { requests.append((connection, request)) }
                 } else {
-                    perform(dialect.steps(for: text), &requests)
+                    let steps =
+                        isUnauthenticated ? dialect.stepsBeforeAuthentication(for: text) : dialect.steps(for: text)
+                    noOps.note(steps)
+                    perform(steps, &requests)
                 }
             case .binary(let bytes):
                 guard stage == .open else { continue }
@@ -155,6 +162,7 @@ final class WebSocketConnection: DuplexConnection {
                 }
                 loop.counters[.messagesReceived] += 1
                 messageRate.count += 1
+                noOps.note(steps, forBinaryOf: bytes.count)
                 perform(steps, &requests)
             case .ping(let payload):
                 guard stage == .open else { continue }
@@ -176,7 +184,7 @@ final class WebSocketConnection: DuplexConnection {
             }
         }
         writePongs(&pongs, &pongCount)
-        submit(&requests)
+        submit(&requests, charging: &noOps)
     }
 
     /// Counts the bytes of a message from an unauthenticated client. If the total exceeds the limit, closes the
