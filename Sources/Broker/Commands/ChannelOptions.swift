@@ -64,7 +64,7 @@ package struct OccupancyOptions: OptionSet, Sendable {
 
     package init(rawValue: UInt8) { self.rawValue = rawValue }
 
-    /// The subscription is counted, and all nodes learn each change of the count at once.
+    /// The subscription is counted, and all nodes learn the count. See ``OwnCounts``.
     package static let counted = OccupancyOptions(rawValue: 1)
     /// Whenever the number of `counted` subscriptions changes, the subscriber gets the new number as
     /// ``Notice/presenceCount(_:_:)``.

@@ -17,7 +17,7 @@ package struct Occupancy {
 
     private let location: ShardLocation
     /// For each topic, the number of this loop's subscriptions that have the option `counted`.
-    private var ownCounts: [TopicName: Int] = [:]
+    private var ownCounts: (ordinary: OwnCounts, system: OwnCounts)
     /// For each client address, the number of this loop's subscriptions that have the option `counted`.
     private var countsOfAddresses: [AddressKey: Int] = [:]
     /// The number of subscriptions to each topic, across all nodes. Only subscriptions with the option `counted` are
@@ -31,7 +31,10 @@ package struct Occupancy {
     private var watchers: [TopicName: ConnectionList] = [:]
     private var watched: [ConnectionID: [TopicName]] = [:]
 
-    package init(location: ShardLocation) { self.location = location }
+    package init(location: ShardLocation) {
+        self.location = location
+        ownCounts = (OwnCounts(.ordinaryCounts, at: location), OwnCounts(.systemCounts, at: location))
+    }
 
     // MARK: This loop's connections
 
@@ -40,11 +43,14 @@ package struct Occupancy {
         // Ordinary topics may use only half of the limit. The other half is reserved for system topics, to which only
         // authorized clients can subscribe.
         let limit = Self.entriesPerNode / location.loops / (name.isSystem ? 1 : 2)
-        guard options.contains(.counted), ownCounts[name] == nil, ownCounts.count >= limit else { return nil }
+        let total = ownCounts.ordinary.topicCount + ownCounts.system.topicCount
+        guard options.contains(.counted), total >= limit, !ownCounts.ordinary.contains(name),
+            !ownCounts.system.contains(name)
+        else { return nil }
         // Clients with few subscriptions may exceed the limit a little. A client is identified by its IP address here,
         // because subscribers of ordinary topics can be anonymous.
         let extra = name.isSystem ? 0 : reserve(beyond: limit, forUserWith: countsOfAddresses[address, default: 0])
-        return ownCounts.count < limit + extra ? nil : .presenceLimit(limit)
+        return total < limit + extra ? nil : .presenceLimit(limit)
     }
 
     /// Applies a change of a subscription's options. `old` is empty for a new subscription, and `new` is empty for one
@@ -54,22 +60,30 @@ package struct Occupancy {
         to new: OccupancyOptions, _ turn: inout Turn
     ) {
         let (added, removed) = (new.subtracting(old), old.subtracting(new))
-        if added.contains(.counted) { add(1, to: name, from: address, &turn) }
-        if removed.contains(.counted) { add(-1, to: name, from: address, &turn) }
+        // Members are announced at once, and a topic must be occupied before its first member joins.
+        if added.contains(.counted) { add(1, to: name, from: address, isUrgent: new.contains(.observesUsers), &turn) }
+        if removed.contains(.counted) { add(-1, to: name, from: address, isUrgent: false, &turn) }
         if added.contains(.observesCount) { countObservers[name].append(connection) }
         if removed.contains(.observesCount) { countObservers[name].remove(connection) }
         if added.contains(.observesUsers) { userObservers[name].append(connection) }
         if removed.contains(.observesUsers) { userObservers[name].remove(connection) }
     }
 
-    private mutating func add(_ difference: Int, to name: TopicName, from address: AddressKey, _ turn: inout Turn) {
+    private mutating func add(
+        _ difference: Int, to name: TopicName, from address: AddressKey, isUrgent: Bool, _ turn: inout Turn
+    ) {
         let ofAddress = countsOfAddresses[address, default: 0] + difference
         countsOfAddresses[address] = ofAddress > 0 ? ofAddress : nil
-        let count = ownCounts[name, default: 0] + difference
-        ownCounts[name] = count > 0 ? count : nil
-        let key = PresenceKey(.subscribers, in: name, connection: String(location.loop))
-        let entry = PresenceEntry(subscribers: count, since: turn.now.wall)
-        turn.emit(.announce([count > 0 ? .set(key, entry) : .remove(key)]))
+        if name.isSystem {
+            ownCounts.system.add(difference, to: name, isUrgent: isUrgent, &turn)
+        } else {
+            ownCounts.ordinary.add(difference, to: name, isUrgent: isUrgent, &turn)
+        }
+    }
+
+    /// Announces the next batch of the counts that the rate limit has delayed.
+    mutating func announceWaiting(ofSystemTopics isSystem: Bool, _ turn: inout Turn) {
+        if isSystem { ownCounts.system.announceWaiting(&turn) } else { ownCounts.ordinary.announceWaiting(&turn) }
     }
 
     /// Sets the topics whose subscriber counts a connection watches, replacing its previous list. Sends the current

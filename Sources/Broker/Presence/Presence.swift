@@ -29,6 +29,9 @@ package struct Presence {
     private var typingStarts: [ConnectionID: TokenBucket] = [:]
     /// How often clients have changed their presence.
     private var rates = PresenceRates()
+    /// The members that have left and are not announced yet. Each new member announces one of them, so that the loop
+    /// never has more entries than it had members at one time.
+    private var departures: PacedQueue<PresenceKey>
     private var occupancy: Occupancy
 
     private struct Typist {
@@ -39,6 +42,7 @@ package struct Presence {
 
     package init(settings: ShardSettings, location: ShardLocation = ShardLocation()) {
         self.settings = settings
+        departures = PacedQueue(.departures, loops: location.loops)
         occupancy = Occupancy(location: location)
     }
 
@@ -78,6 +82,11 @@ package struct Presence {
         if !channel.occupancy.contains(.observesUsers) { observers[name].append(connection) }
         guard options == .member else { return }
         counts.add(to: connection, user: participant.user)
+        // If the connection has just left this topic, the observers must learn that first.
+        let key = PresenceKey(.member, in: name, connection: participant.session)
+        if let departed = departures.remove(key) ? key : departures.removeOldest() {
+            turn.emit(.announce([.remove(departed)]))
+        }
         let identity = channel.identity ?? MemberIdentity(user: participant.user, state: [])
         let entry = PresenceEntry(user: identity.user, since: turn.now.wall, state: identity.state)
         announce(name, entry, participant, &turn)
@@ -97,7 +106,15 @@ package struct Presence {
         guard options == .member, !keepsMember, members[connection]?.removeValue(forKey: name) != nil else { return }
         if members[connection]?.isEmpty == true { members[connection] = nil }
         counts.remove(from: connection)
-        turn.emit(.announce([.remove(PresenceKey(.member, in: name, connection: participant.session))]))
+        let key = PresenceKey(.member, in: name, connection: participant.session)
+        if departures.admit(key, &turn) { turn.emit(.announce([.remove(key)])) }
+    }
+
+    /// Announces the next batch of the departures that the rate limit has delayed.
+    mutating func announceWaitingDepartures(_ turn: inout Turn) {
+        var changes: [PresenceChange] = []
+        while let key = departures.next(&turn) { changes.append(.remove(key)) }
+        if !changes.isEmpty { turn.emit(.announce(changes)) }
     }
 
     private mutating func announce(
@@ -240,6 +257,10 @@ package struct Presence {
 
     package mutating func subscriberCountChanged(_ name: TopicName, to count: Int, _ turn: inout Turn) {
         occupancy.countChanged(name, to: count, &turn)
+    }
+
+    mutating func announceWaitingCounts(ofSystemTopics isSystem: Bool, _ turn: inout Turn) {
+        occupancy.announceWaiting(ofSystemTopics: isSystem, &turn)
     }
 
     mutating func subscriberCountIsDue(_ name: TopicName, _ turn: inout Turn) { occupancy.reportCount(of: name, &turn) }

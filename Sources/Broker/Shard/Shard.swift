@@ -90,6 +90,8 @@ package final class Shard {
         case listing(ConnectionID)
         case presenceCount(TopicName)
         case subscriberCount(TopicName)
+        /// The next batch of a ``PacedQueue`` is due.
+        case paced(PacedWork)
         case figures
         /// One or more timeouts in ``Expiries`` are due at this time.
         case expiry(MonotonicTime)
@@ -141,7 +143,7 @@ package final class Shard {
         agenda = Agenda(after: Self.firstNumber(at: location))
         acknowledgements = PendingAcknowledgements(
             storedThrough: deliveredThrough, limit: settings.acknowledgementLimit)
-        subscriptions = Subscriptions(interestLimit: settings.interestLimit)
+        subscriptions = Subscriptions(interestLimit: settings.interestLimit, loops: location.loops)
         rowDeletions = RowDeletions(readBytes: settings.historyBytes)
         monitoring = Monitoring(location: location)
         queries = RunningQueries(settings: settings)
@@ -282,6 +284,7 @@ package final class Shard {
             case .listing(let connection): listingIsDue(connection, &turn)
             case .presenceCount(let name): presence.countIsDue(name, &turn)
             case .subscriberCount(let name): presence.subscriberCountIsDue(name, &turn)
+            case .paced(let work): resume(work, &turn)
             case .figures: monitoring.figuresAreDue(&turn)
             case .expiry(let time): expire(at: time, &turn)
             case .cutOff(let node): endCutOffRequests(at: node, &turn)
@@ -295,6 +298,15 @@ package final class Shard {
             case .traceOrders: monitoring.watches.endExpiredOrders(&turn)
             case .receipts: monitoring.watches.receiptsAreDue(&turn)
             }
+        }
+    }
+
+    private func resume(_ work: PacedWork, _ turn: inout Turn) {
+        switch work {
+        case .ordinaryCounts: presence.announceWaitingCounts(ofSystemTopics: false, &turn)
+        case .systemCounts: presence.announceWaitingCounts(ofSystemTopics: true, &turn)
+        case .departures: presence.announceWaitingDepartures(&turn)
+        case .unusedInterests: subscriptions.withdrawUnusedInterests(&turn)
         }
     }
 

@@ -7,6 +7,9 @@ package struct Interests {
     private var interests: [TopicFilter: Interest] = [:]
     /// Announcements that are not confirmed yet.
     private var announcements: [InterestID: Announcement] = [:]
+    /// The filters that have no subscriptions left, but that the other nodes still forward. Each new filter withdraws
+    /// one of them, so that the loop never has more filters than were in use at one time.
+    private var unused: PacedQueue<TopicFilter>
 
     /// The state of one topic filter: the number of subscriptions that use it, and whether the other nodes have
     /// confirmed that they will forward the matching messages.
@@ -24,33 +27,56 @@ package struct Interests {
     }
 
     /// - Parameter limit: how long a subscription waits for the other nodes to confirm.
-    package init(limit: Duration) { self.limit = limit }
+    package init(limit: Duration, loops: Int = 1) {
+        self.limit = limit
+        unused = PacedQueue(.unusedInterests, loops: loops)
+    }
 
     /// Registers a subscription that needs messages from other nodes.
     ///
     /// - Returns: the announcement that the subscription must wait for; nil if the other nodes have confirmed already.
     package mutating func hold(_ filter: TopicFilter, _ turn: inout Turn) -> InterestID? {
         if let interest = interests[filter] {
+            if interest.count == 0 { unused.remove(filter) }
             interests[filter]!.count += 1
             return interest.isConfirmed ? nil : interest.id
         }
         let id = InterestID(rawValue: turn.nextNumber())
         interests[filter] = Interest(count: 1, id: id)
         announcements[id] = Announcement(filter: filter)
-        turn.emit(.interest(id, added: [filter], removed: []))
+        let removed = unused.removeOldest().map { [$0] } ?? []
+        forget(removed, &turn)
+        turn.emit(.interest(id, added: [filter], removed: removed))
         turn.schedule(.interest(id), at: turn.now.monotonic + limit)
         return id
     }
 
     /// Unregisters a subscription. When the filter has no subscriptions left, the other nodes are told to stop
-    /// forwarding.
+    /// forwarding. If many filters end at once, the nodes are told in batches.
     package mutating func release(_ filter: TopicFilter, _ turn: inout Turn) {
-        guard let interest = interests[filter] else { return }
-        guard interest.count == 1 else { return interests[filter]!.count -= 1 }
-        interests[filter] = nil
-        announcements[interest.id] = nil
-        turn.cancel(.interest(interest.id))
-        turn.emit(.interest(InterestID(rawValue: turn.nextNumber()), added: [], removed: [filter]))
+        guard let count = interests[filter]?.count, count > 0 else { return }
+        interests[filter]!.count -= 1
+        if count == 1, unused.admit(filter, &turn) { withdraw([filter], &turn) }
+    }
+
+    /// Tells the other nodes to stop forwarding the next batch of unused filters.
+    mutating func withdrawUnused(_ turn: inout Turn) {
+        var filters: [TopicFilter] = []
+        while let filter = unused.next(&turn) { filters.append(filter) }
+        if !filters.isEmpty { withdraw(filters, &turn) }
+    }
+
+    private mutating func withdraw(_ filters: [TopicFilter], _ turn: inout Turn) {
+        forget(filters, &turn)
+        turn.emit(.interest(InterestID(rawValue: turn.nextNumber()), added: [], removed: filters))
+    }
+
+    private mutating func forget(_ filters: [TopicFilter], _ turn: inout Turn) {
+        for filter in filters {
+            guard let interest = interests.removeValue(forKey: filter) else { continue }
+            announcements[interest.id] = nil
+            turn.cancel(.interest(interest.id))
+        }
     }
 
     /// Whether the other nodes have confirmed that they forward the messages that match a filter.

@@ -16,7 +16,7 @@ package struct Subscriptions {
     private var interests: Interests
 
     /// - Parameter interestLimit: how long a subscription waits for the other nodes to confirm.
-    package init(interestLimit: Duration) { interests = Interests(limit: interestLimit) }
+    package init(interestLimit: Duration, loops: Int) { interests = Interests(limit: interestLimit, loops: loops) }
 
     // MARK: Live subscriptions
 
@@ -167,6 +167,8 @@ package struct Subscriptions {
     package mutating func releaseInterest(in filter: TopicFilter, _ turn: inout Turn) {
         interests.release(filter, &turn)
     }
+
+    mutating func withdrawUnusedInterests(_ turn: inout Turn) { interests.withdrawUnused(&turn) }
 
     /// Whether the other nodes have confirmed that they forward the messages that match a filter.
     package func isForwarded(_ filter: TopicFilter) -> Bool { interests.isConfirmed(filter) }

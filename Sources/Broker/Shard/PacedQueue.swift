@@ -1,0 +1,71 @@
+import Model
+
+/// The kinds of work that a shard does at a limited rate. Each kind has its own ``PacedQueue``.
+enum PacedWork {
+    /// Announcing the subscriber counts of ordinary topics.
+    case ordinaryCounts
+    /// Announcing the subscriber counts of system topics. Anonymous clients cannot delay these.
+    case systemCounts
+    /// Announcing that topic members have left.
+    case departures
+    /// Telling the other nodes to stop forwarding topics.
+    case unusedInterests
+
+    /// How many announcements of one kind a node makes per second, on all its event loops together. The control plane
+    /// handles announcements on the same thread as replication, and sends them to peers ahead of records.
+    private static let announcementsPerSecond = 20_000
+
+    func perSecond(loops: Int) -> Int { max(1, Self.announcementsPerSecond / loops) }
+}
+
+/// Limits the rate of one kind of work. Below the rate, work is done at once. Above it, elements wait in order, and an
+/// element that is already waiting is not added again. The owner must bound the number of different elements.
+struct PacedQueue<Element: Hashable> {
+    /// How much work can be done at once after a quiet period.
+    private static var burst: Int { 2_000 }
+    /// The time between two batches of waiting elements.
+    private static var interval: Duration { .milliseconds(25) }
+
+    private let work: PacedWork
+    private var bucket: TokenBucket
+    private var waiting = ArrivalList<Element>()
+
+    /// - Parameter loops: the number of event loops of the node.
+    init(_ work: PacedWork, loops: Int) {
+        self.work = work
+        bucket = TokenBucket(burst: Self.burst, perSecond: work.perSecond(loops: loops), at: .zero)
+    }
+
+    func contains(_ element: Element) -> Bool { waiting.contains(element) }
+
+    /// Returns true if the caller must do the work for an element now. Otherwise, the element waits for ``next(_:)``.
+    mutating func admit(_ element: Element, _ turn: inout Turn) -> Bool {
+        if waiting.isEmpty, acquire(&turn) { return true }
+        waiting.append(element)
+        return false
+    }
+
+    /// Removes and returns the oldest element if the rate allows it. When the deadline of this queue is due, call this
+    /// method until it returns nil.
+    mutating func next(_ turn: inout Turn) -> Element? {
+        !waiting.isEmpty && acquire(&turn) ? removeOldest() : nil
+    }
+
+    /// Removes and returns the oldest element, regardless of the rate.
+    mutating func removeOldest() -> Element? {
+        guard let oldest = waiting.first(where: { _ in true }) else { return nil }
+        waiting.remove(oldest)
+        return oldest
+    }
+
+    /// Removes an element. Returns whether it was waiting.
+    @discardableResult
+    mutating func remove(_ element: Element) -> Bool { waiting.remove(element) }
+
+    /// Takes a token. If there is none, schedules the next batch and returns false.
+    private mutating func acquire(_ turn: inout Turn) -> Bool {
+        if bucket.tryAcquire(at: turn.now.monotonic) { return true }
+        turn.schedule(.paced(work), at: max(bucket.nextToken, turn.now.monotonic + Self.interval))
+        return false
+    }
+}

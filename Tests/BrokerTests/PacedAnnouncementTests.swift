@@ -1,0 +1,84 @@
+import Broker
+import Model
+import Testing
+
+@Suite("A shard whose clients join or leave thousands of channels")
+struct PacedAnnouncementTests {
+    private let bench = Bench()
+    /// How many announcements of one kind are made at once, and then in each batch.
+    private let (burst, batch) = (2_000, 500)
+    private let interval = Duration.milliseconds(25)
+
+    private func names(_ prefix: String, _ count: Int) -> [TopicFilter] {
+        (0..<count).map { filter("\(prefix)/\($0)") }
+    }
+
+    private func join(
+        _ filters: [TopicFilter], from client: ConnectionID, _ occupancy: OccupancyOptions = .counted,
+        presence: Command.PresenceOptions = .none
+    ) {
+        var subscribe = Command.Subscribe(filters: filters, presence: presence)
+        (subscribe.channel.missingTopic, subscribe.channel.occupancy) = (.wait, occupancy)
+        subscribe.channel.grant = .read
+        bench.send(.subscribe(subscribe), from: client)
+        bench.confirm()
+        bench.settle()
+    }
+
+    /// Returns the presence changes since the last call.
+    private func announced() -> [String] { bench.announced(echoing: false) }
+
+    /// Makes three connections members of 1,000 topics each, and closes them together.
+    private func closeMembers() {
+        let clients = (0..<3).map { bench.open($0) }
+        for client in clients {
+            join(names("\(client.index)", 1_000), from: client, presence: .member)
+            bench.wait(.seconds(1))
+        }
+        #expect(announced().count == 6_000)
+        for client in clients { bench.close(client) }
+    }
+
+    @Test("announces the end of closed connections in batches")
+    func closing() {
+        closeMembers()
+        for expected in [burst, batch, batch, 0] {
+            let changes = announced()
+            #expect(changes.count { $0.hasPrefix("remove member") } == expected)
+            #expect(changes.count { $0.hasPrefix("remove subscribers") } == expected)
+            #expect(bench.interests.flatMap(\.removed).count == expected)
+            bench.interests = []
+            bench.wait(interval)
+        }
+        #expect(bench.announced.isEmpty, "no topic is still forwarded")
+    }
+
+    @Test("keeps a channel that gets a new subscriber before its end is announced, and makes room for new ones")
+    func returning() {
+        closeMembers()
+        (_, bench.interests) = (announced(), [])
+        join([filter("2/999"), filter("new")], from: bench.open(3), presence: .member)
+        #expect(announced().count { $0.hasPrefix("remove member") } == 2)
+        #expect(bench.announced.count == 1_000)
+        bench.wait(.seconds(1))
+        #expect(Set(bench.announced) == [filter("2/999"), filter("new")])
+        #expect(announced().filter { $0.hasPrefix("set") }.count == 2)
+    }
+
+    @Test("announces only the latest counts above the rate, and does not delay private or presence channels")
+    func churn() {
+        let (flooder, other) = (bench.open(0), bench.open(1))
+        join(names("a", burst + 100), from: flooder)
+        #expect(announced().count == burst)
+        for _ in 0..<3 {
+            join(names("b", 100), from: flooder)
+            bench.send(.unsubscribe(names("b", 100)), from: flooder)
+        }
+        join([filter("$private")], from: other)
+        join([filter("room")], from: other, [.counted, .observesUsers], presence: .member)
+        let expected = ["set subscribers $private", "set subscribers room", "set member room"]
+        #expect(announced().map { $0.split(separator: " ").prefix(3).joined(separator: " ") } == expected)
+        bench.wait(interval)
+        #expect(announced().map { $0.hasPrefix("set subscribers a/") } == Array(repeating: true, count: 100))
+    }
+}
