@@ -21,7 +21,6 @@ struct PacedAnnouncementTests {
         (subscribe.channel.missingTopic, subscribe.channel.occupancy) = (.wait, occupancy)
         subscribe.channel.grant = .read
         bench.send(.subscribe(subscribe), from: client)
-        bench.confirm()
         bench.settle()
     }
 
@@ -63,6 +62,31 @@ struct PacedAnnouncementTests {
         bench.wait(.seconds(1))
         #expect(Set(bench.announced) == [filter("2/999"), filter("new")])
         #expect(announced().filter { $0.hasPrefix("set") }.count == 2)
+    }
+
+    @Test("sends counts at a limited rate, ends with the latest ones, and does not delay presence events")
+    func notices() {
+        let (clients, channels) = ((0..<50).map { bench.open($0) }, names("a", 20))
+        for client in clients { join(channels, from: client, .observesCount) }
+        let observer = bench.open(50)
+        join([filter("room")], from: observer, [], presence: .observer)
+        for client in clients + [observer] { _ = bench.lines(client) }
+        let events = (1...30).flatMap { count in
+            channels.compactMap(\.exact).map { name in
+                let entry = PresenceEntry(subscribers: count, since: bench.now.wall)
+                return PresenceEvent(
+                    .updated, PresenceKey(.subscribers, in: name, connection: "0"), entry, node: "b", count: count)
+            }
+        }
+        bench.run { $0.presenceChanged(events, at: bench.now, into: &$1) }
+        #expect(clients.flatMap(bench.lines).count == burst)
+        let member = PresenceEntry(user: "bob", since: bench.now.wall)
+        bench.tellPresence([.set(PresenceKey(.member, in: topic("room"), connection: "b"), member)])
+        #expect(bench.lines(observer).count == 1)
+        for expected in [channels.prefix(10), channels.suffix(10), []] {
+            bench.wait(interval)
+            for client in clients { #expect(bench.lines(client) == expected.map { "count \($0) 30" }) }
+        }
     }
 
     @Test("announces only the latest counts above the rate, and does not delay private or presence channels")

@@ -11,7 +11,7 @@ package struct Occupancy {
     package static let entriesPerNode = 250_000
     /// The maximum number of topics whose subscriber counts one connection can watch. Further topics are ignored.
     package static let watchLimit = 100
-    /// Counts up to this value are reported at once. Larger ones are reported after ``countDelay``.
+    /// Counts up to this value are reported as soon as the rate limit allows. Larger ones wait for ``countDelay``.
     package static let immediateCountLimit = 100
     package static let countDelay: Duration = .seconds(5)
 
@@ -26,6 +26,8 @@ package struct Occupancy {
     private var countObservers: [TopicName: ConnectionList] = [:]
     /// The topics whose subscriber count is waiting to be reported after a delay.
     private var delayed: Set<TopicName> = []
+    /// The topics whose subscriber count is waiting for the rate limit. Each of them has observers.
+    private var unreported: PacedQueue<TopicName>
     private var userObservers: [TopicName: ConnectionList] = [:]
     /// The connections to notify when a topic's subscriber count changes from 0 or to 0.
     private var watchers: [TopicName: ConnectionList] = [:]
@@ -33,6 +35,7 @@ package struct Occupancy {
 
     package init(location: ShardLocation) {
         self.location = location
+        unreported = PacedQueue(.countNotices, loops: location.loops)
         ownCounts = (OwnCounts(.ordinaryCounts, at: location), OwnCounts(.systemCounts, at: location))
     }
 
@@ -64,7 +67,10 @@ package struct Occupancy {
         if added.contains(.counted) { add(1, to: name, from: address, isUrgent: new.contains(.observesUsers), &turn) }
         if removed.contains(.counted) { add(-1, to: name, from: address, isUrgent: false, &turn) }
         if added.contains(.observesCount) { countObservers[name].append(connection) }
-        if removed.contains(.observesCount) { countObservers[name].remove(connection) }
+        if removed.contains(.observesCount) {
+            countObservers[name].remove(connection)
+            if countObservers[name] == nil { unreported.remove(name) }
+        }
         if added.contains(.observesUsers) { userObservers[name].append(connection) }
         if removed.contains(.observesUsers) { userObservers[name].remove(connection) }
     }
@@ -115,10 +121,22 @@ package struct Occupancy {
         }
     }
 
-    /// Sends a topic's current count to its observers.
+    /// Sends a topic's count to its observers. Above the rate limit, the topic waits, and the observers get only its
+    /// latest count.
     package mutating func reportCount(of name: TopicName, _ turn: inout Turn) {
         if delayed.remove(name) != nil { turn.cancel(.subscriberCount(name)) }
-        notify(countObservers[name], of: .presenceCount(name, counts[name] ?? 0), &turn)
+        if countObservers[name] != nil, unreported.admit(name, &turn) { sendCount(of: name, &turn) }
+    }
+
+    /// Sends the next batch of the counts that the rate limit has delayed.
+    mutating func reportWaitingCounts(_ turn: inout Turn) {
+        while let name = unreported.next(&turn) { sendCount(of: name, &turn) }
+    }
+
+    private mutating func sendCount(of name: TopicName, _ turn: inout Turn) {
+        guard let observers = countObservers[name] else { return }
+        unreported.charge(extra: observers.count - 1, at: turn.now.monotonic)
+        notify(observers, of: .presenceCount(name, counts[name] ?? 0), &turn)
     }
 
     package func memberChanged(_ event: PresenceEvent, _ turn: inout Turn) {

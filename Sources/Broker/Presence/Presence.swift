@@ -263,6 +263,8 @@ package struct Presence {
         occupancy.announceWaiting(ofSystemTopics: isSystem, &turn)
     }
 
+    mutating func reportWaitingCounts(_ turn: inout Turn) { occupancy.reportWaitingCounts(&turn) }
+
     mutating func subscriberCountIsDue(_ name: TopicName, _ turn: inout Turn) { occupancy.reportCount(of: name, &turn) }
 
     // MARK: Typing

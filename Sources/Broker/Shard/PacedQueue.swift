@@ -10,12 +10,18 @@ enum PacedWork {
     case departures
     /// Telling the other nodes to stop forwarding topics.
     case unusedInterests
+    /// Sending subscriber counts to the clients that observe them.
+    case countNotices
 
     /// How many announcements of one kind a node makes per second, on all its event loops together. The control plane
     /// handles announcements on the same thread as replication, and sends them to peers ahead of records.
     private static let announcementsPerSecond = 20_000
+    /// How many subscriber counts one event loop sends to clients per second.
+    private static let noticesPerSecond = 20_000
 
-    func perSecond(loops: Int) -> Int { max(1, Self.announcementsPerSecond / loops) }
+    func perSecond(loops: Int) -> Int {
+        self == .countNotices ? Self.noticesPerSecond : max(1, Self.announcementsPerSecond / loops)
+    }
 }
 
 /// Limits the rate of one kind of work. Below the rate, work is done at once. Above it, elements wait in order, and an
@@ -49,6 +55,11 @@ struct PacedQueue<Element: Hashable> {
     /// method until it returns nil.
     mutating func next(_ turn: inout Turn) -> Element? {
         !waiting.isEmpty && acquire(&turn) ? removeOldest() : nil
+    }
+
+    /// Counts further units of work for an element that needed more than one. Later elements wait longer.
+    mutating func charge(extra units: Int, at now: MonotonicTime) {
+        for _ in 0..<units { _ = bucket.charge(at: now) }
     }
 
     /// Removes and returns the oldest element, regardless of the rate.

@@ -305,6 +305,7 @@ package final class Shard {
         switch work {
         case .ordinaryCounts: presence.announceWaitingCounts(ofSystemTopics: false, &turn)
         case .systemCounts: presence.announceWaitingCounts(ofSystemTopics: true, &turn)
+        case .countNotices: presence.reportWaitingCounts(&turn)
         case .departures: presence.announceWaitingDepartures(&turn)
         case .unusedInterests: subscriptions.withdrawUnusedInterests(&turn)
         }
