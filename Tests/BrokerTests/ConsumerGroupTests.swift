@@ -4,11 +4,16 @@ import Testing
 
 @Suite("A consumer group")
 final class ConsumerGroupTests {
-    private let bench = Bench()
+    private var bench = Bench()
     private var clients: UInt32 = 0
 
-    /// Only `alice` may consume `jobs/alice`, and only `eve` may consume `jobs/eve`.
-    init() {
+    init() { start { _ in } }
+
+    /// Starts a new shard. Only `alice` may consume `jobs/alice`, and only `eve` may consume `jobs/eve`.
+    private func start(_ configure: (inout ShardSettings) -> Void) {
+        var settings = ShardSettings()
+        configure(&settings)
+        bench = Bench(settings: settings)
         bench.run { [bench] in $0.startQueueGroups(at: bench.now, into: &$1) }
         for user in ["alice", "eve"] {
             _ = bench.ledger.createTopic(
@@ -156,6 +161,36 @@ final class ConsumerGroupTests {
         let members = (0..<3).map { _ in open("eve") }
         for number in 0..<10 { #expect(!join(members[number % 2], "t\(number)", groups: 0..<20).contains("failure")) }
         #expect(join(members[2], "another").contains("failure"))
+    }
+
+    /// Stores a consumer with a state of this size.
+    private func store(bytes: Int, as user: String) {
+        clients += 1
+        let client = bench.open(clients, Principal(user: user, roles: ["user"]))
+        let options = ConsumerOptions(name: "stored", resumes: false, expiry: .seconds(60), window: 1)
+        bench.send(.consumer(.open(options)), from: client)
+        settle()
+        bench.send(.consumer(.setState([UInt8](repeating: 1, count: bytes))), from: client)
+        settle()
+    }
+
+    @Test("starts although the user of its oldest member has no storage left", arguments: [false, true])
+    func oldestMemberWithoutQuota(lacksBytes: Bool) {
+        start { if lacksBytes { $0.consumerBytes = 40_000 } else { $0.consumers = 3 } }
+        for name in numbers(lacksBytes ? 50 : 0).map({ "jobs/\($0)" + String(repeating: "x", count: 100) }) {
+            bench.create(name)
+            bench.publish(name, "old")
+        }
+        bench.deliver()
+        store(bytes: 20_000, as: "eve")
+        #expect(join(open("eve")) == "no reply")
+        let alice = open("alice")
+        let reply = join(alice)
+        bench.wait(.seconds(1))
+        settle()
+        #expect(([reply] + bench.lines(alice)).contains { $0.contains("success") })
+        publish("jobs/alice", ["job"])
+        #expect(process(alice) == ["job"])
     }
 
     @Test("shares a limit on the work for one input with all other groups")

@@ -7,6 +7,9 @@ struct AnnouncementCounts<Holder: Hashable> {
     private var holders: [Holder: (user: String, count: Int)] = [:]
     private var users: [String: Int] = [:]
 
+    /// The users who have entries, in no particular order.
+    var userNames: [String] { Array(users.keys) }
+
     subscript(user: String) -> Int { users[user] ?? 0 }
 
     mutating func add(to holder: Holder, user: String) {

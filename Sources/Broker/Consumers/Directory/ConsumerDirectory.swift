@@ -29,7 +29,8 @@ struct ConsumerDirectory {
     /// Inquiries from other nodes that must wait, either until a connection on this node has released the consumer, or
     /// until `$consumers` has been loaded.
     private var inquiries: [ConsumerKey: [ConsumerMessage.Inquiry]] = [:]
-    private var groupsWithMembers: Set<ConsumerKey> = []
+    /// The users who have connected members in each group.
+    private var usersOfGroups: [ConsumerKey: [String]] = [:]
     private var reviews = ReviewQueue()
     /// Pending writes. When a write is replicated, the consumer's holder must be notified.
     private var writes: [(holder: ConsumerAddress, sequence: UInt64)] = []
@@ -122,7 +123,7 @@ struct ConsumerDirectory {
         holder.record.snapshot = snapshot
         holder.record.version.revision += 1
         do throws(Refusal) {
-            writes.append((address, try store(holder)))
+            writes.append((address, try store(&holder)))
             holders[key] = holder
         } catch {
             turn.send(.saved(address.id, error), to: address)
@@ -139,7 +140,7 @@ struct ConsumerDirectory {
         if holder.record.status == .held, !isSuperseded(holder) {
             var record = holder.record
             if let snapshot { record.snapshot = snapshot }
-            if table.refusal(of: record, isAdmin: holder.isAdmin) != nil { record = holder.record }
+            if findRoom(for: &record, isAdmin: holder.isAdmin) != nil { record = holder.record }
             if let expiry, record.expiry > .zero { record.expiry = expiry }
             if !keepsWill { record.will = nil }
             cleanUp(record, &turn)
@@ -152,9 +153,25 @@ struct ConsumerDirectory {
         table[holder.record.key].map { $0.version > holder.record.version } ?? false
     }
 
-    private mutating func store(_ holder: Holder) throws(Refusal) -> UInt64 {
-        if let refusal = table.refusal(of: holder.record, isAdmin: holder.isAdmin) { throw refusal }
+    private mutating func store(_ holder: inout Holder) throws(Refusal) -> UInt64 {
+        if let refusal = findRoom(for: &holder.record, isAdmin: holder.isAdmin) { throw refusal }
         return try table.write(holder.record).get()
+    }
+
+    /// Returns why there is no room for a record; nil if there is room.
+    ///
+    /// If a group's record does not fit into the quota of its user, the record moves to another user in the group.
+    /// Otherwise, one member without room could keep the group from starting or saving.
+    private func findRoom(for record: inout ConsumerRecord, isAdmin: Bool) -> Refusal? {
+        guard let refusal = table.refusal(of: record, isAdmin: isAdmin) else { return nil }
+        var moved = record
+        for user in usersOfGroups[record.key] ?? [] {
+            moved.account = user
+            guard table.refusal(of: moved, isAdmin: false) == nil else { continue }
+            record = moved
+            return nil
+        }
+        return refusal
     }
 
     // MARK: Claims
@@ -249,8 +266,8 @@ struct ConsumerDirectory {
             status: request.expiry > .zero || request.will != nil ? .held : .ended, since: now, expiry: request.expiry,
             will: request.will)
         if request.expiry > .zero, let previous { record.snapshot = previous.snapshot }
-        let holder = Holder(address: address, isAdmin: request.isAdmin, record: record)
-        let sequence = record.status == .held || (newest?.status ?? .ended) != .ended ? try store(holder) : nil
+        var holder = Holder(address: address, isAdmin: request.isAdmin, record: record)
+        let sequence = record.status == .held || (newest?.status ?? .ended) != .ended ? try store(&holder) : nil
         holders[key] = holder
         turn.send(.granted(address.id, generation: record.generation, resuming: previous?.snapshot), to: address)
         guard let sequence, awaitsReplicas else { return turn.send(.saved(address.id, nil), to: address) }
@@ -282,8 +299,8 @@ struct ConsumerDirectory {
         for key in table.keys { reviews.append(key, &turn) }
     }
 
-    mutating func setHasMembers(_ hasMembers: Bool, group: ConsumerKey, _ turn: inout Turn) {
-        if hasMembers { groupsWithMembers.insert(group) } else { groupsWithMembers.remove(group) }
+    mutating func setUsers(_ users: [String], of group: ConsumerKey, _ turn: inout Turn) {
+        usersOfGroups[group] = users.isEmpty ? nil : users
         reviews.append(group, &turn)
     }
 
@@ -322,7 +339,7 @@ struct ConsumerDirectory {
     }
 
     private func isInUse(_ group: ConsumerKey) -> Bool {
-        groupsWithMembers.contains(group) || table.isReferenced(group)
+        usersOfGroups[group] != nil || table.isReferenced(group)
     }
 
     /// Handles the deadlines (will message and expiry) of a consumer that no connection holds, and stores the updated

@@ -45,7 +45,7 @@ package struct ConsumerRecord: Sendable {
 
     let key: ConsumerKey
     /// The consumer counts towards the limits of this user.
-    let account: String
+    var account: String
     var version: Version
     /// Tells this consumer apart from earlier consumers with the same name. It is the `term` of the consumer's first
     /// record.

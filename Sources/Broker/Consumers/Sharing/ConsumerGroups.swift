@@ -107,6 +107,11 @@ struct ConsumerGroup {
 
     func hasMember(where isAllowed: (Principal) -> Bool) -> Bool { members.values.contains { isAllowed($0.principal) } }
 
+    /// The permissions of any member that meets a condition.
+    func principal(where isIncluded: (Principal) -> Bool) -> Principal? {
+        members.values.first { isIncluded($0.principal) }?.principal
+    }
+
     fileprivate mutating func insert(_ member: SharingMember, named name: String, _ turn: inout Turn) {
         waiting = [:]
         guard members.updateValue(member, forKey: name) == nil else { return }

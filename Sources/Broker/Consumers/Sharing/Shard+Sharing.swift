@@ -99,7 +99,7 @@ extension Shard {
     /// Handles a member that joined, left or changed, on any node.
     func sharingMemberChanged(_ event: PresenceEvent, _ turn: inout Turn) {
         guard let key = consumers.groups.apply(event, &turn) else { return }
-        directory?.setHasMembers(consumers.groups[key]?.count ?? 0 > 0, group: key, &turn)
+        directory?.setUsers(consumers.groups[key]?.counts.userNames ?? [], of: key, &turn)
         placeDispatcher(of: key, &turn)
         if let dispatcher = consumers.requeueDeliveries(of: key, after: event) { serve(dispatcher, &turn) }
     }
@@ -116,7 +116,8 @@ extension Shard {
         // A group does not expire. The directory ends it when no consumer is subscribed to it.
         let options = ConsumerOptions(name: "", resumes: true, expiry: .seconds(Int32.max), window: .max)
         let dispatcher = Consumer(key, at: newConsumerAddress(&turn), options: options, client: nil)
-        claim(dispatcher, for: oldest.principal, will: nil, &turn)
+        let admin = consumers.groups[key]?.principal(where: access.isAdmin)
+        claim(dispatcher, for: admin ?? oldest.principal, will: nil, &turn)
     }
 
     /// Makes all group dispatchers retry their waiting messages. Call this when roles have changed, or when the set of
