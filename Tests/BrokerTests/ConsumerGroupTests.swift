@@ -193,6 +193,83 @@ final class ConsumerGroupTests {
         #expect(process(alice) == ["job"])
     }
 
+    @Test("serves a member while many users never acknowledge", arguments: ["jobs/+", "jobs/open"])
+    func collusion(text: String) {
+        bench.create("jobs/open")
+        let idle = (0..<20).map { open("idle\($0)") }
+        for client in idle { join(client, text) }
+        publish("jobs/open", numbers(1_400))
+        let held = idle.flatMap(bench.lines).count
+        let alice = open("alice")
+        bench.send(
+            .consumer(.subscribe([.init(.init(filter(text), group: "g0"), guarantee: .atLeastOnce)])), from: alice)
+        settle()
+        #expect(process(alice).count == 1_400 - held)
+    }
+
+    @Test("reads its backlog while messages for idle users are in flight and set aside")
+    func collusionWithPrivateTopics() {
+        let alice = member("alice")
+        for user in ["eve", "ivy", "joe"] {
+            _ = bench.ledger.createTopic(
+                TopicCreation(
+                    name: topic("jobs/of-\(user)"), kind: .stream, durability: .disk, owner: user, groups: [],
+                    settings: TopicSettings(permission: .ownerOnly)))
+            for _ in 0..<8 { _ = member(user) }
+            publish("jobs/of-\(user)", numbers(user == "joe" ? 125 + 256 : user == "ivy" ? 250 : 500))
+        }
+        publish("jobs/alice", numbers(300))
+        #expect(process(alice) == numbers(300))
+    }
+
+    @Test("returns to a postponed topic although most users who may consume it never acknowledge")
+    func manyKindsOfIdleMembers() {
+        let idle = (0..<60).map { _ in
+            clients += 1
+            let client = bench.open(clients, Principal(user: "eve", groups: ["\(clients)"], roles: ["user"]))
+            bench.send(
+                .consumer(.open(.init(name: "\(clients)", resumes: false, expiry: .zero, window: 1))), from: client)
+            join(client)
+            return client
+        }
+        // Alice is always free, but may not consume the topic.
+        let (_, worker) = (member("alice"), member("eve", window: 1))
+        publish("jobs/eve", numbers(idle.count + 5))
+        var count = 0
+        for _ in 0..<5 {
+            count += process(worker).count
+            bench.wait(.seconds(1))
+        }
+        #expect(count == 5)
+    }
+
+    @Test("loses nothing if it closes with more deliveries than its record can hold")
+    func overfullRecord() {
+        bench.create("jobs/open")
+        let keeper = bench.open(1_000)
+        bench.send(.consumer(.open(.init(name: "k", resumes: true, expiry: .seconds(60), window: 1))), from: keeper)
+        settle()
+        join(keeper, "jobs/open")
+        var members = [keeper]
+        func add(_ users: Range<Int>) {
+            for user in users {
+                members.append(open("idle\(user)"))
+                join(members.last!, "jobs/open")
+            }
+        }
+        add(0..<16)
+        publish("jobs/open", numbers(1_900))
+        add(16..<60)
+        for client in members { bench.close(client) }
+        settle()
+        let alice = open("alice")
+        bench.send(
+            .consumer(.subscribe([.init(.init(filter("jobs/open"), group: "g0"), guarantee: .atLeastOnce)])),
+            from: alice)
+        settle()
+        #expect(Set(process(alice)) == Set(numbers(1_900)))
+    }
+
     @Test("shares a limit on the work for one input with all other groups")
     func pacing() {
         let members = (0..<10).map { _ in open("root", role: "admin", window: 1_000) }

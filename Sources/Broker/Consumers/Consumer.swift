@@ -39,7 +39,7 @@ final class Consumer {
     ) {
         (self.key, self.address, self.options, self.client) = (key, address, options, client)
         reader = ConsumerReader(keepsCursors: options.expiry > .zero)
-        window = DeliveryWindow(size: options.window)
+        window = DeliveryWindow(size: options.window, of: key)
         saves = ConsumerSaves(of: address.id, isEnabled: options.expiry > .zero)
     }
 
@@ -52,9 +52,10 @@ final class Consumer {
 
     /// Returns the snapshot to store, and the serial number of the last delivery in that snapshot.
     func snapshot(isFinal: Bool) -> (snapshot: ConsumerSnapshot, serial: UInt64) {
-        let progress = ConsumerProgress(
+        var progress = ConsumerProgress(
             subscriptions: subscriptions.started, state: state, sessions: sessions, lastNumber: window.lastNumber,
             deliveries: window.stored, cursors: reader.cursors)
+        progress.limitDeliveries()
         let groups = progress.subscriptions.compactMap { ConsumerKey(groupOf: $0.id) }
         let snapshot = ConsumerSnapshot(groups: groups, progress: progress.encoded(isFinal: isFinal))
         return (snapshot, progress.deliveries.last?.id.serial ?? 0)
@@ -105,4 +106,6 @@ enum ConsumerDeadline: Hashable, CaseIterable {
     case ackTimeout
     /// A group that was full may have room now.
     case rejoin
+    /// A group tries the postponed topics again that too many different members may consume.
+    case poll
 }

@@ -13,6 +13,14 @@ struct ConsumerProgress {
     /// How far the consumer has read. A topic without a cursor starts at its oldest message.
     var cursors: [TopicName: Cursor] = [:]
 
+    /// Leaves out the deliveries that do not fit into a record. The cursors move back, so that a resumed consumer reads
+    /// these messages again.
+    mutating func limitDeliveries() {
+        while deliveries.count > DeliveryWindow.storedLimit, let delivery = deliveries.popLast() {
+            cursors[delivery.topic]?.rewind(delivery.partition, before: delivery.offset)
+        }
+    }
+
     /// Encodes the progress for the consumer's record.
     ///
     /// - Parameter isFinal: whether the consumer has stopped sending. If false, all deliveries are stored as "possibly

@@ -5,7 +5,7 @@ import Model
 /// keeps the same 16-bit number until it is acknowledged. Messages are sent in the order in which they were added.
 struct DeliveryWindow {
     /// The maximum number of deliveries that are stored in the consumer's record. The window can hold more than this
-    /// only because of `enqueue` commands.
+    /// only because of `enqueue` commands, or if it belongs to a group with many users.
     static let storedLimit = ConsumerLimits.window + 2 * ConsumerLimits.readAhead
 
     /// The maximum number of deliveries in flight.
@@ -15,8 +15,8 @@ struct DeliveryWindow {
     private var queue = Deque<UInt16>()
     private var last = PendingDelivery.ID()
     private var bytes = 0
-    /// What the members of a wildcard group have in flight. Used only by the group's dispatcher.
-    private var shares = UserShares()
+    /// What the members of a group have in flight; nil unless this is the window of a group's dispatcher.
+    private var shares: UserShares?
     /// The deliveries that are neither queued nor in flight, because no member of the group can take them now.
     private var aside = SetAsideDeliveries()
     /// How many of the deliveries come from groups.
@@ -26,7 +26,10 @@ struct DeliveryWindow {
     /// No delivery in flight times out before this time.
     private(set) var nextTimeout = MonotonicTime.distantFuture
 
-    init(size: Int) { self.size = min(max(1, size), ConsumerLimits.window) }
+    init(size: Int, of key: ConsumerKey) {
+        self.size = min(max(1, size), ConsumerLimits.window)
+        shares = key.isGroup ? UserShares(isWildcard: key.isWildcardGroup) : nil
+    }
 
     var lastNumber: UInt16 { last.number }
 
@@ -35,14 +38,16 @@ struct DeliveryWindow {
 
     var hasQueued: Bool { !queue.isEmpty }
 
-    /// Whether the window has room to send another delivery.
-    var isOpen: Bool { deliveries.count - queue.count - aside.count < size }
+    /// Whether the window has room to send another delivery. A group decides this for each user: ``hasRoom(for:)``.
+    var isOpen: Bool { shares != nil || deliveries.count - queue.count < size }
 
     /// How many more messages the consumer may read. The value is negative if a page from the log has overfilled the
     /// window.
     var room: Int {
-        let room = size + ConsumerLimits.readAhead - deliveries.count
-        return bytes - shares.bytes < ConsumerLimits.windowBytes ? room : min(0, room)
+        var room = size + ConsumerLimits.readAhead - deliveries.count
+        // A group must be able to read for its free members, whatever is in flight or set aside.
+        if let shares { room = max(room, 2 * ConsumerLimits.readAhead - (deliveries.count - shares.count)) }
+        return bytes - (shares?.bytes ?? 0) < ConsumerLimits.windowBytes ? room : min(0, room)
     }
 
     /// Whether there is room for a message from an `enqueue` command, or for a message that a group assigns.
@@ -76,7 +81,8 @@ struct DeliveryWindow {
     mutating func markNextSent(until deadline: MonotonicTime, to member: String? = nil, of user: String? = nil) {
         let number = queue.removeFirst()
         deliveries[number]!.markSent(until: deadline, to: member, of: user)
-        if let user { shares.add(bytes: deliveries[number]!.size, to: user) }
+        let size = deliveries[number]!.size
+        if let user { shares?.add(bytes: size, to: user) }
         nextTimeout = min(nextTimeout, deadline)
     }
 
@@ -86,7 +92,7 @@ struct DeliveryWindow {
         if delivery.deadline == nil, !aside.remove(delivery), let index = queue.firstIndex(of: number) {
             queue.remove(at: index)
         }
-        if let user = delivery.user { shares.remove(bytes: delivery.size, from: user) }
+        if let user = delivery.user { shares?.remove(bytes: delivery.size, from: user) }
         bytes -= delivery.size
         if delivery.assignment != nil { assignedCount -= 1 }
         return delivery
@@ -101,7 +107,7 @@ struct DeliveryWindow {
         guard let delivery = deliveries[number], delivery.deadline != nil else { return }
         deliveries[number]!.deadline = nil
         deliveries[number]!.member = nil
-        if let user = deliveries[number]!.user.take() { shares.remove(bytes: delivery.size, from: user) }
+        if let user = deliveries[number]!.user.take() { shares?.remove(bytes: delivery.size, from: user) }
         if wasDeclined { deliveries[number]!.wasSent = delivery.isRepeat }
         enqueue(delivery.id)
     }
@@ -121,10 +127,10 @@ struct DeliveryWindow {
         return inFlight { $0.deadline! <= now }
     }
 
-    // MARK: Groups on wildcards
+    // MARK: Groups
 
     /// Whether the members of one user may get another delivery.
-    func hasRoom(for user: String) -> Bool { shares.hasRoom(for: user) }
+    func hasRoom(for user: String) -> Bool { shares?.hasRoom(for: user) ?? true }
 
     func hasSetAside(_ topic: TopicName) -> Bool { aside.contains(topic) }
 
@@ -160,9 +166,10 @@ struct DeliveryWindow {
     // MARK: Saving and resuming
 
     /// The deliveries to store, in order. Deliveries that a group has assigned are left out, because the group stores
-    /// them.
+    /// them. For a group's dispatcher, this can be more than ``storedLimit``.
     var stored: [PendingDelivery] {
-        let sent = inFlight { $0.assignment == nil } + aside.ids(of: nil).map { deliveries[$0.number]! }
+        guard shares == nil else { return deliveries.values.sorted { $0.id.serial < $1.id.serial } }
+        let sent = inFlight { $0.assignment == nil }
         let queued = queue.lazy.map { deliveries[$0]! }.filter { $0.assignment == nil }
         return (sent + Array(queued.prefix(Self.storedLimit - sent.count))).sorted { $0.id.serial < $1.id.serial }
     }
@@ -230,7 +237,7 @@ struct PendingDelivery {
     fileprivate(set) var deadline: MonotonicTime?
     /// The group member to which the message is assigned. Used only in the window of a group's dispatcher.
     fileprivate(set) var member: String?
-    /// The user of ``member``. Set only in a group on a wildcard.
+    /// The user of ``member``. Used only in the window of a group's dispatcher.
     fileprivate var user: String?
     /// Whether the delivery may have been in flight, even if the member then declined it.
     fileprivate var wasAssigned = false

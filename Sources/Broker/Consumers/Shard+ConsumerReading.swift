@@ -97,7 +97,7 @@ extension Shard {
             }
             return true
         }
-        if postponeBacklog(topic, of: consumer) { return true }
+        if postponeBacklog(topic, of: consumer, &turn) { return true }
         // A publisher may have sent a message twice, and the consumer may have read the first copy on its previous
         // node. This node can recognize the second copy as a duplicate only if it has the first copy. So wait until the
         // first copy has been replicated to this node.

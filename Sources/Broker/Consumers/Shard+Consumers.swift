@@ -238,6 +238,7 @@ extension Shard {
             consumers.groups[consumer.key]?.endPauses()
             serve(consumer, &turn)
         case .rejoin: rejoinGroups(consumer, &turn)
+        case .poll: resumePolledTopics(of: consumer, &turn)
         case .ackTimeout: redeliverOverdue(consumer, &turn)
         case .save:
             guard !consumer.saves.isInFlight else { return }

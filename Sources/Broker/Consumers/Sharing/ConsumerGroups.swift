@@ -85,6 +85,9 @@ struct ConsumerGroup {
     private var paused = ArrivalList<String>()
     /// The postponed topics that wait for a busy member, by the ``SharingMember/rights`` of that member.
     private var waiting: [Int: ArrivalList<TopicName>] = [:]
+    /// The postponed topics with more classes of members than ``waiting`` records. A timer resumes them, because the
+    /// recorded members may never have room again.
+    private var polled = ArrivalList<TopicName>()
     /// The dispatcher, if this loop runs it.
     private(set) var dispatcher: ConsumerID?
     /// Whether this loop runs the dispatcher, and the dispatcher's starting point has been replicated.
@@ -144,7 +147,7 @@ struct ConsumerGroup {
     /// Forgets the dispatcher. After `delay`, this loop opens the dispatcher again if it is still responsible for the
     /// group.
     mutating func dispatcherClosed(retryAfter delay: Duration, _ turn: inout Turn) {
-        (dispatcher, isStarted, waiting) = (nil, false, [:])
+        (dispatcher, isStarted, waiting, polled) = (nil, false, [:], ArrivalList())
         for name in members.keys.sorted() { loads.edit(name) { $0.load = 0 } }
         endPauses()
         turn.schedule(.consumerGroup(key), at: turn.now.monotonic + delay)
@@ -200,13 +203,21 @@ struct ConsumerGroup {
     }
 
     /// Notes that a topic waits until a member that may consume it has room.
-    mutating func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool) {
+    ///
+    /// - Returns: whether the caller must start a timer, and then call ``removePolledTopics()``.
+    mutating func wait(_ topic: TopicName, for isAllowed: (Principal) -> Bool) -> Bool {
         var (seen, left) = (Set<Int>(), Self.awaitedRights)
         for member in members.values where left > 0 && seen.insert(member.rights).inserted {
             guard isAllowed(member.principal) else { continue }
             waiting[member.rights].append(topic)
             left -= 1
         }
+        return left == 0 && polled.append(topic) && polled.count == 1
+    }
+
+    mutating func removePolledTopics() -> [TopicName] {
+        defer { polled = ArrivalList() }
+        return Array(polled)
     }
 
     mutating func stopWaiting(_ topic: TopicName) {

@@ -159,13 +159,12 @@ extension Shard {
         }
         guard let (name, member) = chosen else {
             guard blocksOthers(topic, of: dispatcher) else { return false }
-            consumers.groups[key]?.wait(delivery.topic, for: isAllowed)
+            wait(delivery.topic, for: isAllowed, in: dispatcher, &turn)
             setNextAside(of: dispatcher, &turn)
             return true
         }
         dispatcher.window.markNextSent(
-            until: turn.now.monotonic + member.ackTimeout, to: name,
-            of: key.isWildcardGroup ? member.principal.user : nil)
+            until: turn.now.monotonic + member.ackTimeout, to: name, of: member.principal.user)
         let assignment = ConsumerMessage.Assignment(dispatcher: dispatcher.address, delivery: delivery.id)
         turn.send(
             .assigned(member.address.id, group: key, assignment, item.record, isRedelivery: delivery.wasSent),
@@ -196,13 +195,24 @@ extension Shard {
     }
 
     /// Parks a topic's backlog if its messages would only be set aside. Returns whether it did.
-    func postponeBacklog(_ topic: TopicIndex, of dispatcher: Consumer) -> Bool {
+    func postponeBacklog(_ topic: TopicIndex, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
         let name = topics[topic].name
         guard dispatcher.window.hasSetAside(name) || blocksOthers(topic, of: dispatcher) else { return false }
-        let isAllowed = mayShare(topic)
-        consumers.groups[dispatcher.key]?.wait(name, for: isAllowed)
+        wait(name, for: mayShare(topic), in: dispatcher, &turn)
         dispatcher.reader.park(name)
         return true
+    }
+
+    private func wait(
+        _ topic: TopicName, for isAllowed: (Principal) -> Bool, in dispatcher: Consumer, _ turn: inout Turn
+    ) {
+        guard consumers.groups[dispatcher.key]?.wait(topic, for: isAllowed) == true else { return }
+        turn.schedule(.consumer(dispatcher.id, .poll), at: turn.now.monotonic + settings.groupRetry)
+    }
+
+    func resumePolledTopics(of dispatcher: Consumer, _ turn: inout Turn) {
+        for name in consumers.groups[dispatcher.key]?.removePolledTopics() ?? [] { dispatcher.resumePostponed(name) }
+        serve(dispatcher, &turn)
     }
 
     /// Resumes postponed topics for which a member has room again. Returns whether there were any.

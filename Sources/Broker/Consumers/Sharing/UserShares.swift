@@ -1,14 +1,26 @@
-/// Counts the deliveries that the members of a wildcard group have in flight, for each user.
+/// Decides how many deliveries each user in a group may have in flight.
 ///
-/// A user can take at most half of the room that the other users leave. So a user whose members never acknowledge
-/// cannot fill the group's window.
+/// Every user has a small share that does not depend on other users. So no number of users who never acknowledge can
+/// stop the group for the others. Beyond that share, the users compete for the group's window.
 struct UserShares {
-    private var users: [String: (count: Int, bytes: Int)] = [:]
-    private var count = 0
+    private typealias Share = (count: Int, bytes: Int)
+
+    /// A user below both of these amounts always gets another delivery, even if the window is full.
+    private static let guaranteed: Share = (count: 8, bytes: 256 << 10)
+
+    /// In a group on a wildcard, a user can take at most half of the room that the other users leave. The users of such
+    /// a group may be working on unrelated topics.
+    private let isWildcard: Bool
+    private var users: [String: Share] = [:]
+    private(set) var count = 0
     private(set) var bytes = 0
 
+    init(isWildcard: Bool) { self.isWildcard = isWildcard }
+
     func hasRoom(for user: String) -> Bool {
-        guard let own = users[user] else { return true }
+        let own = users[user] ?? (count: 0, bytes: 0)
+        if own.count < Self.guaranteed.count, own.bytes < Self.guaranteed.bytes { return true }
+        guard isWildcard else { return count < ConsumerLimits.window && bytes < ConsumerLimits.windowBytes }
         return own.count < ConsumerLimits.window - count && own.bytes < ConsumerLimits.windowBytes / 2
     }
 
