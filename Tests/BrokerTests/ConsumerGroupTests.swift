@@ -270,6 +270,47 @@ final class ConsumerGroupTests {
         #expect(Set(process(alice)) == Set(numbers(1_900)))
     }
 
+    @Test("leaves messages in the log if its user has no memory left, and loses none")
+    func messageLimit() {
+        start { $0.consumerGroupMessageBytes = 10_000 }
+        let eve = open("eve", window: 8)
+        join(eve, groups: 0..<4)
+        let payloads = numbers(30).map { $0 + String(repeating: "x", count: 1_000) }
+        publish("jobs/eve", payloads)
+        #expect(bench.shard.consumerGroupBytes.messages <= 10_000)
+        #expect(process(eve).sorted() == payloads.flatMap { Array(repeating: $0, count: 4) }.sorted())
+        #expect(bench.shard.consumerGroupBytes.messages == 0)
+    }
+
+    @Test("is suspended until one of its users has room for its positions", arguments: [false, true])
+    func positionLimit(isJoinedByAlice: Bool) {
+        start { $0.consumerGroupPositionBytes = 10 * 256 }
+        let members = [open("eve"), open("eve")]
+        for (index, client) in members.enumerated() { join(client, "\(index)/+") }
+        for name in numbers(2).flatMap({ level in numbers(12).map { "\(level)/\($0)" } }) {
+            bench.create(name)
+            publish(name, [name])
+        }
+        #expect(process(members[0]).count == 12)
+        var received = process(members[1])
+        for _ in 0..<3 { bench.wait(.seconds(1)) }
+        #expect(received.count == 1 && bench.shard.counters[.groupSuspensions] == 1)
+        #expect(bench.shard.consumerGroupBytes.positions == 12 * 256)
+        if isJoinedByAlice {
+            let alice = open("alice")
+            bench.send(
+                .consumer(.subscribe([.init(.init(filter("1/+"), group: "g0"), guarantee: .atLeastOnce)])), from: alice)
+            settle()
+            received += process(alice)
+        } else {
+            bench.close(members[0])
+            settle()
+            bench.wait(.seconds(1))
+            settle()
+        }
+        #expect(Set(received + process(members[1])).count == 12)
+    }
+
     @Test("shares a limit on the work for one input with all other groups")
     func pacing() {
         let members = (0..<10).map { _ in open("root", role: "admin", window: 1_000) }

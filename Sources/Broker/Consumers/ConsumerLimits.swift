@@ -32,6 +32,8 @@ enum ConsumerLimits {
     /// How many messages a consumer may load from the log in addition to those in flight. Further messages remain in
     /// the log.
     static let readAhead = 256
+    /// How many messages a group reads at once after it had to free them. It may have to free most of them again.
+    static let reloadedMessages = 16
     /// A consumer stops reading when its deliveries in memory reach this size.
     static let windowBytes = 4 << 20
     /// The initial value of ``Turn/groupBudget``. The groups do the rest of their work after a pause.

@@ -12,6 +12,7 @@ package struct Consumers {
     private(set) var filterCount = 0
     /// The members of the consumer groups.
     var groups = ConsumerGroups()
+    var groupMemory = GroupMemory()
 
     package init() {}
 
@@ -38,6 +39,7 @@ package struct Consumers {
     mutating func remove(_ consumer: Consumer, reopenDispatcherAfter delay: Duration, _ turn: inout Turn) {
         all[consumer.id] = nil
         if let client = consumer.client { ofConnections[client.connection] = nil }
+        groupMemory.remove(consumer.id)
         groups[consumer.key]?.dispatcherClosed(retryAfter: delay, &turn)
     }
 

@@ -14,7 +14,11 @@ struct DeliveryWindow {
     /// The numbers of the deliveries that are not in flight, in order.
     private var queue = Deque<UInt16>()
     private var last = PendingDelivery.ID()
+    /// The total size of the messages, including those that were unloaded.
     private var bytes = 0
+    /// The deliveries whose messages are in memory, and their total size. Used only by a group's dispatcher.
+    private var loaded: Set<UInt16> = []
+    private(set) var loadedBytes = 0
     /// What the members of a group have in flight; nil unless this is the window of a group's dispatcher.
     private var shares: UserShares?
     /// The deliveries that are neither queued nor in flight, because no member of the group can take them now.
@@ -72,6 +76,7 @@ struct DeliveryWindow {
         deliveries[number] = delivery
         queue.append(number)
         bytes += delivery.size
+        if delivery.item != nil { noteLoaded(number) }
         if delivery.assignment != nil { assignedCount += 1 }
     }
 
@@ -83,6 +88,8 @@ struct DeliveryWindow {
         deliveries[number]!.markSent(until: deadline, to: member, of: user)
         let size = deliveries[number]!.size
         if let user { shares?.add(bytes: size, to: user) }
+        // A member never sends a message twice: its group does that.
+        if deliveries[number]!.assignment != nil { deliveries[number]!.item = nil }
         nextTimeout = min(nextTimeout, deadline)
     }
 
@@ -93,9 +100,18 @@ struct DeliveryWindow {
             queue.remove(at: index)
         }
         if let user = delivery.user { shares?.remove(bytes: delivery.size, from: user) }
-        bytes -= delivery.size
+        subtractSize(of: delivery)
         if delivery.assignment != nil { assignedCount -= 1 }
         return delivery
+    }
+
+    private mutating func subtractSize(of delivery: PendingDelivery) {
+        bytes -= delivery.size
+        if loaded.remove(delivery.id.number) != nil { loadedBytes -= delivery.size }
+    }
+
+    private mutating func noteLoaded(_ number: UInt16) {
+        if shares != nil, loaded.insert(number).inserted { loadedBytes += deliveries[number]!.size }
     }
 
     mutating func setStage(_ stage: PendingDelivery.Stage, of number: UInt16) { deliveries[number]?.stage = stage }
@@ -132,6 +148,12 @@ struct DeliveryWindow {
     /// Whether the members of one user may get another delivery.
     func hasRoom(for user: String) -> Bool { shares?.hasRoom(for: user) ?? true }
 
+    /// Frees all messages. Their deliveries remain, and each message must be loaded before it is sent again.
+    mutating func unloadMessages() {
+        for number in loaded { deliveries[number]!.item = nil }
+        (loaded, loadedBytes) = ([], 0)
+    }
+
     func hasSetAside(_ topic: TopicName) -> Bool { aside.contains(topic) }
 
     /// Takes ``next`` out of the queue, until ``requeueSetAside(of:)`` is called for its topic.
@@ -158,7 +180,7 @@ struct DeliveryWindow {
         for delivery in excess {
             aside.remove(delivery)
             deliveries[delivery.id.number] = nil
-            bytes -= delivery.size
+            subtractSize(of: delivery)
         }
         return excess
     }
@@ -195,9 +217,13 @@ struct DeliveryWindow {
     }
 
     mutating func load(_ item: Sequenced, for subscriptions: [ConsumerSubscription], into number: UInt16) {
+        // The delivery may have been set aside during the read. Its size must not change while it is there.
+        guard !aside.contains(deliveries[number]!.topic) else { return }
+        bytes += item.record.payloadCount - deliveries[number]!.size
         deliveries[number]!.item = item
+        deliveries[number]!.size = item.record.payloadCount
         deliveries[number]!.subscriptions = subscriptions
-        bytes += item.record.payloadCount
+        noteLoaded(number)
     }
 }
 
@@ -224,8 +250,10 @@ struct PendingDelivery {
     let partition: Partition
     let offset: UInt64
     let guarantee: DeliveryGuarantee
-    /// The message to deliver. After a resume, it is nil until the message has been read from the log.
-    var item: Sequenced?
+    /// The message to deliver. It is nil after a resume, and after it was freed to save memory.
+    fileprivate(set) var item: Sequenced?
+    /// The size of the message in bytes; 0 if it has never been loaded.
+    fileprivate(set) var size = 0
     var subscriptions: [ConsumerSubscription] = []
     var tag: [UInt8] = []
     var stage = Stage.unconfirmed
@@ -252,13 +280,13 @@ struct PendingDelivery {
         self.init(
             topic: message.topic, partition: item.record.partition(of: message), offset: message.offset,
             guarantee: guarantee)
-        self.item = item
+        (self.item, size) = (item, item.record.payloadCount)
         subscriptions = matches
     }
 
     var needsMessage: Bool { item == nil && stage == .unconfirmed }
 
-    var size: Int { item?.record.payloadCount ?? 0 }
+    var wasUnloaded: Bool { item == nil && size > 0 }
 
     fileprivate mutating func markSent(until deadline: MonotonicTime, to member: String?, of user: String?) {
         (isRepeat, wasSent, self.deadline, self.member) = (wasSent, true, deadline, member)

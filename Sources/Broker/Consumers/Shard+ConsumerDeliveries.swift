@@ -30,6 +30,7 @@ extension Shard {
             let isIdle = !consumer.window.hasQueued && !consumer.reader.isReading
             hasResumed = budget >= 0 && isIdle && resumeReadyTopics(of: consumer)
         } while budget >= 0 && (readBacklog(of: consumer, &turn) || hasResumed)
+        limitMemory(of: consumer, &turn)
         if budget < 0 { retry(consumer, after: TopicWork.pause, &turn) }
         if consumer.window.nextTimeout < timeout {
             turn.schedule(.consumer(consumer.id, .ackTimeout), at: consumer.window.nextTimeout)
@@ -49,13 +50,15 @@ extension Shard {
             if delivery.stage == .released { notify(consumer, .consumer(.released(delivery.id.number)), &turn) }
             return true
         }
+        if consumer.key.isGroup, isWanted(delivery, by: consumer, at: turn.now) {
+            return dispatch(delivery, of: consumer, &turn)
+        }
         if delivery.needsMessage, loadMessage(of: delivery, consumer, &turn) { return false }
         guard let item = delivery.item, isWanted(delivery, by: consumer, at: turn.now) else {
             if !delivery.tag.isEmpty, !delivery.wasSent { notify(consumer, .consumer(.withdrawn), &turn) }
             drop(delivery, of: consumer, &turn)
             return true
         }
-        guard !consumer.key.isGroup else { return dispatch(delivery, item, of: consumer, &turn) }
         if delivery.guarantee == .exactlyOnce, consumer.isDurable, delivery.id.serial > consumer.window.savedThrough {
             if !consumer.saves.isInFlight { consumer.saves.saveSoon(&turn) }
             return false

@@ -115,7 +115,7 @@ extension Shard {
         return true
     }
 
-    /// Starts to read the message of a restored delivery. Returns false if the message no longer exists.
+    /// Starts to read the message of a restored or unloaded delivery. Returns false if the message no longer exists.
     func loadMessage(of delivery: PendingDelivery, _ consumer: Consumer, _ turn: inout Turn) -> Bool {
         guard !consumer.reader.isReading else { return true }
         let (name, partition) = (delivery.topic, delivery.partition)
@@ -129,7 +129,8 @@ extension Shard {
         }
         let before = Cursor([partition: max(1, delivery.offset) - 1])
         let mode = TopicRead.Mode.following(cursor: before, after: 0, through: topics.deliveredThrough)
-        read(topic, mode, for: .deliveries(wanted), consumer, &turn)
+        let limit = delivery.wasUnloaded ? ConsumerLimits.reloadedMessages : ConsumerLimits.readAhead
+        read(topic, mode, for: .deliveries(wanted), limit: limit, consumer, &turn)
         return true
     }
 
@@ -147,8 +148,8 @@ extension Shard {
     }
 
     private func read(
-        _ topic: TopicIndex, _ mode: TopicRead.Mode, for purpose: ConsumerReader.Purpose, _ consumer: Consumer,
-        _ turn: inout Turn
+        _ topic: TopicIndex, _ mode: TopicRead.Mode, for purpose: ConsumerReader.Purpose,
+        limit: Int = ConsumerLimits.readAhead, _ consumer: Consumer, _ turn: inout Turn
     ) {
         let id = turn.newRead(for: .consumer(consumer.id))
         consumer.reader.readStarted(id, for: purpose)
@@ -156,7 +157,7 @@ extension Shard {
         let partition: Partition? = if case .deliveries(let wanted) = purpose { wanted.first?.partition } else { nil }
         let read = TopicRead(
             topic: topics[topic].name, generation: topics[topic].definition.generation, mode: mode,
-            messageLimit: ConsumerLimits.readAhead, byteLimit: settings.pageBytes, partition: partition)
+            messageLimit: limit, byteLimit: settings.pageBytes, partition: partition)
         turn.emit(.read(id, read))
     }
 

@@ -228,6 +228,7 @@ extension Shard {
             case .forget: if consumer.subscriptions.matching(name).isEmpty { consumer.reader.forget(name, &topics) }
             }
         }
+        limitMemory(of: consumer, &turn)
         if scan == .start, consumer.reader.cursors.count > ConsumerLimits.topics {
             let reason = "a stored consumer can follow at most \(ConsumerLimits.topics) topics: use a narrower filter"
             fail(id, of: consumer, because: .invalidMessage(reason), &turn)

@@ -22,6 +22,8 @@ package struct ShardCounters: Equatable, Sendable {
         case excesses
         /// Connections closed because they did not authenticate.
         case unauthenticated
+        /// How often a consumer group was suspended, because its users had no memory left for positions.
+        case groupSuspensions
     }
 
     private var counts = Counter.allCases.map { _ in UInt64(0) }

@@ -129,6 +129,9 @@ extension FrontFigures {
             Metric(
                 "roost_webhook_failures_total", .counter, help: "Pusher webhook requests that failed.",
                 counters[.webhookFailures]),
+            Metric(
+                "roost_consumer_group_suspensions_total", .counter,
+                help: "Consumer groups suspended because their users had no memory left.", shard[.groupSuspensions]),
             Metric("roost_gaps_total", .counter, help: "Gaps reported to subscribers.", shard[.gaps]),
             Metric(
                 "roost_delivery_seconds",

@@ -92,6 +92,8 @@ struct ConsumerGroup {
     private(set) var dispatcher: ConsumerID?
     /// Whether this loop runs the dispatcher, and the dispatcher's starting point has been replicated.
     private var isStarted = false
+    /// Whether this loop has closed the dispatcher to save memory. See ``GroupMemory``.
+    private(set) var isSuspended = false
 
     private struct Load: Assignee {
         let address: ConnectionAddress
@@ -136,7 +138,9 @@ struct ConsumerGroup {
 
     // MARK: Dispatching
 
-    mutating func dispatcherOpened(_ id: ConsumerID) { dispatcher = id }
+    mutating func dispatcherOpened(_ id: ConsumerID) { (dispatcher, isSuspended) = (id, false) }
+
+    mutating func suspend() { isSuspended = true }
 
     /// Tells the members that the group has started. From now on, the group misses no message.
     mutating func start(_ turn: inout Turn) {

@@ -112,12 +112,16 @@ extension Shard {
             if oldest == nil { consumers.groups[key] = nil }
             return
         }
-        guard running == nil else { return }
+        if let running { return suspendIfOverLimit(running, &turn) }
+        if staysSuspended(key) {
+            return turn.schedule(.consumerGroup(key), at: turn.now.monotonic + settings.groupRetry)
+        }
         // A group does not expire. The directory ends it when no consumer is subscribed to it.
         let options = ConsumerOptions(name: "", resumes: true, expiry: .seconds(Int32.max), window: .max)
         let dispatcher = Consumer(key, at: newConsumerAddress(&turn), options: options, client: nil)
         let admin = consumers.groups[key]?.principal(where: access.isAdmin)
         claim(dispatcher, for: admin ?? oldest.principal, will: nil, &turn)
+        assignMemory(of: dispatcher)
     }
 
     /// Makes all group dispatchers retry their waiting messages. Call this when roles have changed, or when the set of
@@ -137,9 +141,7 @@ extension Shard {
     }
 
     /// Gives a dispatcher's next delivery to a member. Returns false if it must wait.
-    func dispatch(
-        _ delivery: PendingDelivery, _ item: Sequenced, of dispatcher: Consumer, _ turn: inout Turn
-    ) -> Bool {
+    func dispatch(_ delivery: PendingDelivery, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
         guard let topic = topics.index(of: delivery.topic) else { return false }
         // If the group has gone back in the topic, it reads this message from the log again.
         if dispatcher.key.isWildcardGroup, dispatcher.reader.isBehind(in: delivery.topic),
@@ -154,10 +156,16 @@ extension Shard {
             return true
         }
         let (key, isAllowed) = (dispatcher.key, mayShare(topic))
-        let chosen = consumers.groups[key]?.assign(avoiding: peers.unreachable.nodes) {
-            dispatcher.window.hasRoom(for: $0.user) && isAllowed($0)
+        // Read a message from the log only when a member can take it. Until then, it would only use memory.
+        if delivery.needsMessage, hasFreeMember(in: dispatcher, where: isAllowed) {
+            if loadMessage(of: delivery, dispatcher, &turn) { return false }
+            drop(delivery, of: dispatcher, &turn)
+            return true
         }
-        guard let (name, member) = chosen else {
+        func canTake(_ member: Principal) -> Bool { dispatcher.window.hasRoom(for: member.user) && isAllowed(member) }
+        guard let item = delivery.item,
+            let (name, member) = consumers.groups[key]?.assign(avoiding: peers.unreachable.nodes, where: canTake)
+        else {
             guard blocksOthers(topic, of: dispatcher) else { return false }
             wait(delivery.topic, for: isAllowed, in: dispatcher, &turn)
             setNextAside(of: dispatcher, &turn)
@@ -174,13 +182,14 @@ extension Shard {
 
     /// Whether a topic's messages would keep free members waiting, because none of those members may consume the topic.
     private func blocksOthers(_ topic: TopicIndex, of dispatcher: Consumer) -> Bool {
-        guard dispatcher.key.isWildcardGroup, let group = consumers.groups[dispatcher.key] else { return false }
-        func hasFreeMember(where isAllowed: (Principal) -> Bool) -> Bool {
-            group.hasFreeMember(avoiding: peers.unreachable.nodes) {
-                dispatcher.window.hasRoom(for: $0.principal.user) && isAllowed($0.principal)
-            }
-        }
-        return hasFreeMember { _ in true } && !hasFreeMember(where: mayShare(topic))
+        dispatcher.key.isWildcardGroup && hasFreeMember(in: dispatcher, where: { _ in true })
+            && !hasFreeMember(in: dispatcher, where: mayShare(topic))
+    }
+
+    private func hasFreeMember(in dispatcher: Consumer, where isAllowed: (Principal) -> Bool) -> Bool {
+        consumers.groups[dispatcher.key]?.hasFreeMember(avoiding: peers.unreachable.nodes) {
+            dispatcher.window.hasRoom(for: $0.principal.user) && isAllowed($0.principal)
+        } ?? false
     }
 
     /// Sets a dispatcher's next delivery aside. What does not fit there is read from the log again later.

@@ -1,0 +1,69 @@
+import Model
+
+// The limits on the memory that the groups of one user take on this event loop. At either limit, the messages stay in
+// the log.
+
+extension Shard {
+    private var groupMemoryLimit: GroupMemory.Usage {
+        GroupMemory.Usage(positions: settings.consumerGroupPositionBytes, messages: settings.consumerGroupMessageBytes)
+    }
+
+    /// The bytes that the consumer groups on this loop use, without the groups of admins.
+    package var consumerGroupBytes: (positions: Int, messages: Int) {
+        let total = consumers.groupMemory.total
+        return (total.positions, total.messages)
+    }
+
+    /// The users for whom a group's memory can count; none if an admin is a member.
+    private func limitedUsers(of key: ConsumerKey) -> [String] {
+        guard let group = consumers.groups[key], !group.hasMember(where: access.isAdmin) else { return [] }
+        return group.counts.userNames
+    }
+
+    /// Chooses the user for whom a dispatcher's memory counts.
+    func assignMemory(of dispatcher: Consumer) {
+        let (users, limit) = (limitedUsers(of: dispatcher.key), groupMemoryLimit)
+        consumers.groupMemory.assign(dispatcher.id, toOneOf: users, limit: limit)
+    }
+
+    /// Counts the memory of a consumer if it is a group's dispatcher, and enforces the limits.
+    func limitMemory(of dispatcher: Consumer, _ turn: inout Turn) {
+        guard dispatcher.key.isGroup else { return }
+        let (id, limit) = (dispatcher.id, groupMemoryLimit)
+        consumers.groupMemory.update(id, to: dispatcher.memoryUsage)
+        guard consumers.groupMemory.exceedsMessages(id, limit: limit) || exceedsPositions(dispatcher) else { return }
+        assignMemory(of: dispatcher)
+        if consumers.groupMemory.exceedsMessages(id, limit: limit) {
+            dispatcher.window.unloadMessages()
+            consumers.groupMemory.update(id, to: dispatcher.memoryUsage)
+        }
+        // The caller still uses the dispatcher, so let a timer close it.
+        if exceedsPositions(dispatcher) { turn.schedule(.consumerGroup(dispatcher.key), at: turn.now.monotonic) }
+    }
+
+    private func exceedsPositions(_ dispatcher: Consumer) -> Bool {
+        consumers.groupMemory.exceedsPositions(dispatcher.id, limit: groupMemoryLimit)
+    }
+
+    /// Closes a dispatcher if none of the users in its group has room for its positions.
+    func suspendIfOverLimit(_ dispatcher: Consumer, _ turn: inout Turn) {
+        assignMemory(of: dispatcher)
+        guard exceedsPositions(dispatcher) else { return limitMemory(of: dispatcher, &turn) }
+        counters[.groupSuspensions] += 1
+        close(dispatcher, &turn)
+        consumers.groups[dispatcher.key]?.suspend()
+    }
+
+    /// Whether a group was suspended, and none of its users has room yet.
+    func staysSuspended(_ key: ConsumerKey) -> Bool {
+        guard consumers.groups[key]?.isSuspended == true else { return false }
+        let (users, limit) = (limitedUsers(of: key), groupMemoryLimit)
+        return !users.isEmpty && !users.contains { consumers.groupMemory.hasRoomForPositions($0, limit: limit) }
+    }
+}
+
+extension Consumer {
+    fileprivate var memoryUsage: GroupMemory.Usage {
+        GroupMemory.Usage(positions: reader.cursors.count * GroupMemory.positionBytes, messages: window.loadedBytes)
+    }
+}
