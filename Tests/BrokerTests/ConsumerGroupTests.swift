@@ -311,6 +311,61 @@ final class ConsumerGroupTests {
         #expect(Set(received + process(members[1])).count == 12)
     }
 
+    /// Passes the messages between dispatchers and members through an inbox. Calls `overflow` if the inbox is full.
+    ///
+    /// - Returns: a function that processes the messages in the inbox.
+    private func divert(
+        to inbox: GroupInbox, overflow: @escaping (GroupInbox.Outcome) -> Void
+    ) -> () -> Void {
+        var inbox = inbox
+        bench.losesPeerMessage = { message in
+            switch message {
+            case .consumer(.assigned), .consumer(.returned):
+                let outcome = inbox.append(message)
+                if case .queued = outcome {} else { overflow(outcome) }
+                return true
+            default: return false
+            }
+        }
+        return { [bench] in
+            while let message = inbox.next() { bench.run { $0.route(message, at: bench.now, into: &$1) } }
+        }
+    }
+
+    @Test("soon repeats the messages that a full inbox has declined", arguments: [(8, Int.max), (1_000, 3_500)])
+    func fullInbox(countLimit: Int, byteLimit: Int) {
+        let alice = member("alice")
+        var answers: [PeerMessage] = []
+        let drain = divert(to: GroupInbox(portion: 1, countLimit: countLimit, byteLimit: byteLimit)) {
+            if case .declined(let answer, _, _) = $0 { answers.append(answer) }
+        }
+        let payloads = numbers(10).map { $0 + String(repeating: "x", count: 1_000) }
+        publish("jobs/alice", payloads)
+        #expect(answers.count == 6)
+        var received: [String] = []
+        for _ in 0..<4 {
+            while let answer = answers.popLast() { bench.run { [bench] in $0.route(answer, at: bench.now, into: &$1) } }
+            drain()
+            received += process(alice)
+            drain()
+            bench.wait(.milliseconds(200))
+        }
+        #expect(received == payloads)
+    }
+
+    @Test("repeats a message after the ack timeout if a full inbox has dropped the acknowledgement")
+    func droppedAcknowledgement() {
+        let alice = member("alice")
+        publish("jobs/alice", numbers(5))
+        var dropped = 0
+        let drain = divert(to: GroupInbox(portion: 1, countLimit: 4)) { if case .dropped = $0 { dropped += 1 } }
+        #expect(process(alice) == numbers(5) && dropped == 1)
+        drain()
+        bench.wait(.seconds(60))
+        drain()
+        #expect(process(alice) == ["4"])
+    }
+
     @Test("shares a limit on the work for one input with all other groups")
     func pacing() {
         let members = (0..<10).map { _ in open("root", role: "admin", window: 1_000) }

@@ -32,7 +32,7 @@ package struct Front: Sendable {
                 reserveHeap()
                 let port = FrontPort.start(
                     loop: index, on: eventLoop, settings: settings, shardSettings: shardSettings, access: access,
-                    services: services, authentication: authentication, exchange: exchange)
+                    services: services, authentication: authentication, exchange: exchange, logger: logger)
                 if index == 0, !webhookClients.isEmpty, let loop = port.confined {
                     loop.webhooks = WebhookDriver(webhookClients, on: loop, logger: logger)
                 }

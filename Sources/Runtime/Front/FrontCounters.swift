@@ -50,6 +50,10 @@ package struct FrontCounters: Equatable, Sendable {
         case webhooksDropped
         /// Webhook requests that failed.
         case webhookFailures
+        /// Messages for members of consumer groups that went back to their group, because the loop had no room.
+        case groupMessagesDeclined
+        /// Answers from members of consumer groups that were dropped, because the loop had no room.
+        case groupAnswersDropped
     }
 
     private var counts = Counter.allCases.map { _ in UInt64(0) }

@@ -1,6 +1,7 @@
 import Broker
 import DequeModule
 import Dialects
+import Logging
 import Model
 import NIOCore
 
@@ -15,6 +16,7 @@ package final class FrontLoop {
     package let eventLoop: any EventLoop
     let settings: FrontSettings
     let services: any NodeServices
+    private let logger: Logger
     var authentication: Authentication
     /// Checks the passwords that clients send on their connections. Set before the first connection is accepted.
     var logins: LoginService?
@@ -63,7 +65,9 @@ package final class FrontLoop {
     private var pages = Deque<(ReadID, Result<TopicPage, Refusal>)>()
     /// Whether the processing of `pages` is already scheduled.
     private var arePagesDue = false
-    private var groupInbox = GroupInbox()
+    private var groupInbox = GroupInbox(portion: DeliveryTurn.slice)
+    /// A full `groupInbox` is not logged again before this time.
+    private var nextGroupInboxWarning = MonotonicTime.zero
     private var presenceInbox = PresenceInbox()
     /// Connections that have postponed some of their input must wait until this time before they process more of it.
     /// NIO reads the sockets only when no task is due, so all these connections must pause at the same time.
@@ -94,7 +98,7 @@ package final class FrontLoop {
     init(
         index: Int, eventLoop: any EventLoop, port: FrontPort, start: LoopStart, settings: FrontSettings,
         shardSettings: ShardSettings, access: AccessPolicy, services: any NodeServices, authentication: Authentication,
-        exchange: FrameExchange
+        exchange: FrameExchange, logger: Logger
     ) {
         eventLoop.preconditionInEventLoop()
         settings.validate()
@@ -105,6 +109,7 @@ package final class FrontLoop {
         self.services = services
         self.authentication = authentication
         self.exchange = exchange
+        self.logger = logger
         sendRing = settings.sendBatching.wantsRing ? SendRing() : nil
         pause = LoopPause(on: eventLoop)
         handshakes = HandshakeScheduler(pause: pause)
@@ -368,12 +373,28 @@ package final class FrontLoop {
         }
         switch peerMessage {
         case .consumer(.assigned), .consumer(.returned):
-            groupInbox.append(peerMessage)
+            enqueueGroupMessage(peerMessage)
             processGroupMessages()
         default:
             shard.route(peerMessage, at: settings.clock(), into: &effects)
             executeEffects()
         }
+    }
+
+    private func enqueueGroupMessage(_ message: PeerMessage) {
+        switch groupInbox.append(message) {
+        case .queued: return
+        case .declined(let answer, let node, let loop):
+            counters[.groupMessagesDeclined] += 1
+            services.send(answer, to: node, loop: loop, from: index)
+        case .dropped: counters[.groupAnswersDropped] += 1
+        }
+        let now = settings.clock().monotonic
+        guard now >= nextGroupInboxWarning else { return }
+        nextGroupInboxWarning = now + .seconds(60)
+        logger.warning(
+            "an event loop cannot keep up with its consumer groups: they will deliver some messages later or twice",
+            metadata: ["loop": "\(index)"])
     }
 
     private func processGroupMessages() {

@@ -1,4 +1,5 @@
 import Broker
+import Logging
 import Model
 import NIOCore
 
@@ -16,14 +17,15 @@ package struct FrontPort: Sendable {
     /// Creates the ``FrontLoop`` of an event loop. Must be called on that event loop.
     package static func start(
         loop index: Int, on eventLoop: any EventLoop, settings: FrontSettings, shardSettings: ShardSettings,
-        access: AccessPolicy, services: any NodeServices, authentication: Authentication, exchange: FrameExchange
+        access: AccessPolicy, services: any NodeServices, authentication: Authentication, exchange: FrameExchange,
+        logger: Logger
     ) -> FrontPort {
         let port = FrontPort(index: index, eventLoop: eventLoop, loop: NIOLoopBoundBox(nil, eventLoop: eventLoop))
         let start = services.register(port, loop: index)
         let loop = FrontLoop(
             index: index, eventLoop: eventLoop, port: port, start: start, settings: settings,
             shardSettings: shardSettings, access: access, services: services, authentication: authentication,
-            exchange: exchange)
+            exchange: exchange, logger: logger)
         port.loop.value = loop
         loop.startShard()
         loop.startPinging()

@@ -132,6 +132,14 @@ extension FrontFigures {
             Metric(
                 "roost_consumer_group_suspensions_total", .counter,
                 help: "Consumer groups suspended because their users had no memory left.", shard[.groupSuspensions]),
+            Metric(
+                "roost_consumer_group_messages_declined_total", .counter,
+                help: "Messages returned to their consumer group because an event loop was overloaded.",
+                counters[.groupMessagesDeclined]),
+            Metric(
+                "roost_consumer_group_acks_dropped_total", .counter,
+                help: "Answers of consumer group members dropped because an event loop was overloaded.",
+                counters[.groupAnswersDropped]),
             Metric("roost_gaps_total", .counter, help: "Gaps reported to subscribers.", shard[.gaps]),
             Metric(
                 "roost_delivery_seconds",
