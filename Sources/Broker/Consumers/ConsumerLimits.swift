@@ -12,6 +12,10 @@ enum ConsumerLimits {
     /// The maximum number of topics that a stored consumer can subscribe to. Empty topics do not count towards this
     /// limit.
     static let topics = 20_000
+    /// Filters with more levels than this are *deep*. The other filters have fewer than 200 possible shapes.
+    static let shallowLevels = 6
+    /// The maximum number of shapes among the deep filters of one user's consumers on one event loop.
+    static let deepShapesPerUser = 64
     static let groupsPerConsumer = 100
     /// The maximum number of groups in which a user who is not an admin can have connected members.
     static let groupsPerUser = 200

@@ -28,8 +28,10 @@ struct ConsumerSubscriptions {
 
     /// The subscriptions to store, sorted.
     var started: [ConsumerSubscription] {
-        all.values.filter { !starting.contains($0.id) }
-            .sorted { ($0.id.filter, $0.id.group ?? "") < ($1.id.filter, $1.id.group ?? "") }
+        all.values.filter { !starting.contains($0.id) }.sorted { left, right in
+            guard left.id.filter == right.id.filter else { return left.id.filter < right.id.filter }
+            return (left.id.group ?? "").utf8.lexicographicallyPrecedes((right.id.group ?? "").utf8)
+        }
     }
 
     subscript(id: ID) -> ConsumerSubscription? { all[id] }
@@ -46,6 +48,16 @@ struct ConsumerSubscriptions {
         let found = ([TopicFilter(topic)] + wildcards.matching(topic)).compactMap { all[ID($0)] }
         lastMatch = (topic, found)
         return found
+    }
+
+    /// Prepares the result of ``matching(_:)`` from the sorted filters that are known to match a topic.
+    mutating func noteMatches(_ filters: some Collection<TopicFilter>, of topic: TopicName) {
+        guard lastMatch?.topic != topic else { return }
+        var found = filters.compactMap { all[ID($0)] }
+        if found.count > 1, let exact = found.firstIndex(where: { $0.id.filter.exact != nil }) {
+            found.insert(found.remove(at: exact), at: 0)
+        }
+        lastMatch = (topic, found)
     }
 
     /// Why there is no room for a subscription; nil if there is.

@@ -10,6 +10,7 @@ package struct Consumers {
     private var countsOfFilters: [TopicFilter: UInt64] = [:]
     /// The number of filters that the consumers read.
     private(set) var filterCount = 0
+    private(set) var shapes = ShapesOfUsers()
     /// The members of the consumer groups.
     var groups = ConsumerGroups()
     var groupMemory = GroupMemory()
@@ -43,14 +44,16 @@ package struct Consumers {
         groups[consumer.key]?.dispatcherClosed(retryAfter: delay, &turn)
     }
 
-    mutating func add(_ filter: TopicFilter, of id: ConsumerID) {
-        ofFilters.edit(filter) { $0.append(id) }
+    mutating func add(_ filter: TopicFilter, of consumer: Consumer) {
+        ofFilters.edit(filter) { $0.append(consumer.id) }
+        shapes.insert(filter, of: consumer.key)
         filterCount += 1
         countsOfFilters[filter, default: 0] += 1
     }
 
-    mutating func remove(_ filter: TopicFilter, of id: ConsumerID) {
-        ofFilters.edit(filter) { $0.remove(id) }
+    mutating func remove(_ filter: TopicFilter, of consumer: Consumer) {
+        ofFilters.edit(filter) { $0.remove(consumer.id) }
+        shapes.remove(filter, of: consumer.key)
         filterCount -= 1
         countsOfFilters[filter] = countsOfFilters[filter].flatMap { $0 > 1 ? $0 - 1 : nil }
     }
@@ -73,12 +76,25 @@ package struct Consumers {
     }
 
     /// The consumers that read a topic, without duplicates.
+    ///
+    /// Each consumer learns which of its filters match, so that it does not have to search them again.
     func reading(_ topic: TopicName) -> [Consumer] {
         guard hasFilters else { return [] }
         let matches = ofFilters.matches(topic)
-        if matches.count == 1 { return matches[0].value.compactMap { all[$0] } }
-        var seen: Set<ConsumerID> = []
-        return matches.flatMap(\.value).compactMap { seen.insert($0).inserted ? all[$0] : nil }
+        if matches.count == 1 {
+            let found = matches[0].value.compactMap { all[$0] }
+            for consumer in found { consumer.subscriptions.noteMatches(CollectionOfOne(matches[0].filter), of: topic) }
+            return found
+        }
+        var (found, filters): ([Consumer], [ConsumerID: [TopicFilter]]) = ([], [:])
+        for (filter, ids) in matches {
+            for id in ids {
+                if filters[id] == nil, let consumer = all[id] { found.append(consumer) }
+                filters[id, default: []].append(filter)
+            }
+        }
+        for consumer in found { consumer.subscriptions.noteMatches(filters[consumer.id] ?? [], of: topic) }
+        return found
     }
 
     // MARK: Dispatchers

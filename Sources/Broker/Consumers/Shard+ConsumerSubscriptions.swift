@@ -71,7 +71,11 @@ extension Shard {
     /// Restores a consumer's subscriptions. Called when the record that names the consumer's new connection has been
     /// replicated.
     func resume(_ consumer: Consumer, as opened: OpenedConsumer, _ turn: inout Turn) {
-        for subscription in opened.subscriptions where register(subscription, of: consumer, &turn) {
+        for subscription in opened.subscriptions {
+            if let refusal = shapeRefusal(subscription.id, of: consumer) {
+                return close(consumer, because: refusal, &turn)
+            }
+            guard register(subscription, of: consumer, &turn) else { continue }
             consumer.subscriptions.markStarted(subscription.id)
             if subscription.id.group == nil { consumer.steps.append(.scan(subscription.id.filter, .resume)) }
         }
@@ -97,7 +101,11 @@ extension Shard {
             }
         let limit = settings.subscriptionsPerConnection - sessions[sessionIndex].subscriptions.count
         return denial ?? consumer.subscriptions.refusal(of: subscription, limit: limit, isStored: consumer.isDurable)
-            ?? membershipRefusal(id, of: consumer)
+            ?? shapeRefusal(id, of: consumer) ?? membershipRefusal(id, of: consumer)
+    }
+
+    private func shapeRefusal(_ id: ConsumerSubscription.ID, of consumer: Consumer) -> Refusal? {
+        id.group == nil ? consumers.shapes.refusal(of: id.filter, for: consumer.key) : nil
     }
 
     /// Adds or replaces a subscription, and queues the steps that start it. Returns whether it is new.
@@ -119,7 +127,7 @@ extension Shard {
     ) -> Bool {
         guard consumer.subscriptions.insert(subscription) else { return false }
         if subscription.id.group == nil {
-            consumers.add(subscription.id.filter, of: consumer.id)
+            consumers.add(subscription.id.filter, of: consumer)
             holdInterest(in: subscription.id.filter, for: consumer, &turn)
         } else {
             announceMembership(subscription.id, of: consumer, &turn)
@@ -143,7 +151,7 @@ extension Shard {
         if removed.holdsInterest { subscriptions.releaseInterest(in: id.filter, &turn) }
         if let membership = removed.membership { consumers.groups.withdraw(membership, &turn) }
         guard id.group == nil else { return true }
-        consumers.remove(id.filter, of: consumer.id)
+        consumers.remove(id.filter, of: consumer)
         consumer.steps.append(.scan(id.filter, .forget))
         return true
     }

@@ -39,7 +39,7 @@ struct SessionWildcards {
         shapes[shape] = shapes[shape].flatMap { $0 > 1 ? $0 - 1 : nil }
     }
 
-    private static func shape(of filter: TopicFilter) -> String {
+    static func shape(of filter: TopicFilter) -> String {
         String(decoding: filter.text.utf8.filter { "/+#".utf8.contains($0) }, as: UTF8.self)
     }
 }

@@ -2,6 +2,9 @@
 ///
 /// A filter without wildcards needs one dictionary lookup. Filters with wildcards are stored in a trie, keyed by topic
 /// level. To save memory, a tree node splits only when it holds more than ``bucketSize`` filters.
+///
+/// A search follows both the name's level and `+` at each node. It therefore visits one path for each arrangement of
+/// wildcards among the filters. The caller must limit the number of arrangements that a client can add.
 package struct FilterTree<Value> {
     /// How many filters a tree node holds before it splits.
     static var bucketSize: Int { 16 }
@@ -47,8 +50,7 @@ package struct FilterTree<Value> {
     package func matches(_ name: TopicName) -> [(filter: TopicFilter, value: Value)] {
         var found: [(filter: TopicFilter, value: Value)] = []
         if wildcardCount > 0 {
-            let levels = name.text.topicLevels
-            root.collect(name, levels[...], into: &found)
+            root.collect(TopicLevel.all(in: name.text), isSystem: name.isSystem, at: 0, into: &found)
         }
         if let value = exact[name] { found.append((TopicFilter(name), value)) }
         if found.count > 1 { found.sort { $0.filter < $1.filter } }
@@ -62,15 +64,15 @@ package struct FilterTree<Value> {
         /// As long as the node has no children, it also stores longer filters, such as `a/b/+/d`. When the node has
         /// more than `bucketSize` filters, it creates children and moves the longer filters to them.
         var filters: [TopicFilter: Value] = [:]
-        var children: [Substring: Node] = [:]
+        var children: [TopicLevel: Node] = [:]
 
         var isEmpty: Bool { filters.isEmpty && children.isEmpty }
 
         var allFilters: [TopicFilter] { filters.keys + children.values.flatMap(\.allFilters) }
 
         /// The filter's next level, which selects the child node; nil if the filter ends here.
-        private static func next(of filter: TopicFilter, at depth: Int) -> Substring? {
-            guard depth < filter.levels.count, filter.levels[depth] != "#" else { return nil }
+        private static func next(of filter: TopicFilter, at depth: Int) -> TopicLevel? {
+            guard depth < filter.levels.count, filter.levels[depth] != .rest else { return nil }
             return filter.levels[depth]
         }
 
@@ -110,13 +112,15 @@ package struct FilterTree<Value> {
         }
 
         func collect(
-            _ name: TopicName, _ levels: ArraySlice<Substring>,
+            _ levels: [TopicLevel], isSystem: Bool, at depth: Int,
             into found: inout [(filter: TopicFilter, value: Value)]
         ) {
-            for (filter, value) in filters where filter.matches(name) { found.append((filter, value)) }
-            guard !children.isEmpty, let level = levels.first else { return }
-            children[level]?.collect(name, levels.dropFirst(), into: &found)
-            children["+"]?.collect(name, levels.dropFirst(), into: &found)
+            for (filter, value) in filters where filter.covers(levels, isSystem: isSystem) {
+                found.append((filter, value))
+            }
+            guard !children.isEmpty, depth < levels.count else { return }
+            children[levels[depth]]?.collect(levels, isSystem: isSystem, at: depth + 1, into: &found)
+            children[.one]?.collect(levels, isSystem: isSystem, at: depth + 1, into: &found)
         }
     }
 }

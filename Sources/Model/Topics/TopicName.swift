@@ -115,7 +115,7 @@ extension String {
 package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConvertible {
     package let text: String
     /// The filter's levels; empty if the filter has no wildcard.
-    let levels: [Substring]
+    let levels: [TopicLevel]
     /// The hash of `text`, computed once, as in ``TopicName``.
     private let textHash: UInt32
 
@@ -130,7 +130,7 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
             hasWildcard = true
         }
         self.text = text
-        self.levels = hasWildcard ? levels : []
+        self.levels = hasWildcard ? TopicLevel.all(in: text) : []
         textHash = UInt32(truncatingIfNeeded: text.hashValue)
     }
 
@@ -146,8 +146,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
     /// The levels before the first wildcard, for example `a/b` for the filter `a/b/+/c`. The value is nil if the filter
     /// has no wildcard or starts with one.
     package var literalParent: TopicName? {
-        guard let first = levels.firstIndex(where: { $0 == "+" || $0 == "#" }), first > 0 else { return nil }
-        return TopicName(checked: levels[..<first].joined(separator: "/"))
+        guard let first = levels.firstIndex(where: \.isWildcard), first > 0 else { return nil }
+        return TopicName(checked: text.topicLevels[..<first].joined(separator: "/"))
     }
 
     /// The filter `#`. It matches every topic except system topics.
@@ -158,9 +158,21 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
 
     package func matches(_ name: TopicName) -> Bool {
         if levels.isEmpty { return exact == name }
-        if name.isSystem, levels[0] == "+" || levels[0] == "#" { return false }
+        if name.isSystem, levels[0].isWildcard { return false }
         var (filter, name) = (text, name.text)
         return filter.withUTF8 { filter in name.withUTF8 { Self.matches(filter, $0) } }
+    }
+
+    /// Whether this filter, which has a wildcard, matches everything that the levels of a name or filter stand for.
+    func covers(_ other: [TopicLevel], isSystem: Bool) -> Bool {
+        if isSystem, levels[0].isWildcard { return false }
+        for (index, level) in levels.enumerated() {
+            if level == .rest { return true }
+            guard index < other.count, other[index] != .rest, level == .one || level == other[index] else {
+                return false
+            }
+        }
+        return levels.count == other.count
     }
 
     private typealias Bytes = UnsafeBufferPointer<UInt8>
@@ -201,5 +213,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
 
     package func hash(into hasher: inout Hasher) { hasher.combine(textHash) }
 
-    package static func < (left: TopicFilter, right: TopicFilter) -> Bool { left.text < right.text }
+    /// Orders filters by their UTF-8 bytes. Comparing the strings would normalize them, which is slow.
+    package static func < (left: TopicFilter, right: TopicFilter) -> Bool {
+        left != right && left.text.utf8.lexicographicallyPrecedes(right.text.utf8)
+    }
 }

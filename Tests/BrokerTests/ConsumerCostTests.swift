@@ -1,0 +1,87 @@
+import Broker
+import Model
+import Testing
+
+@Suite("The cost of a user's consumers")
+struct ConsumerCostTests {
+    private let bench = Bench.withConsumers()
+    private let (ann, bob) = (Principal(user: "ann", roles: ["user"]), Principal(user: "bob", roles: ["user"]))
+
+    /// Filters with 9 levels. Each number gives another shape.
+    private func deep(_ numbers: Range<Int>) -> [String] {
+        numbers.map { number in (0..<8).map { number >> $0 & 1 == 1 ? "+/" : "a/" }.joined() + "#" }
+    }
+
+    @Test("is limited by the shapes of the deep filters on all connections")
+    func shapes() {
+        let first = bench.openConsumer(0, as: ann, name: "first")
+        #expect(bench.consume(deep(0..<64), from: first))
+        let second = bench.openConsumer(1, as: ann, name: "second")
+        #expect(!bench.consume(deep(64..<65), from: second))
+        #expect(bench.consume(deep(0..<2) + ["+/b/+/d/+/#"], from: second))
+        #expect(bench.consume(deep(64..<65), from: bench.openConsumer(2, as: bob)))
+        bench.close(first)
+        #expect(bench.consume(deep(64..<65), from: second))
+        #expect(bench.lines(bench.openConsumer(0, as: ann, name: "first")).first?.contains("arrangements") == true)
+        bench.close(second)
+        #expect(bench.lines(bench.openConsumer(3, as: ann, name: "first")) == ["resumed"])
+    }
+
+    @Test("does not grow with the combining marks in their filters")
+    func combiningMarks() {
+        let costs = [String(repeating: "abcd", count: 50), String(repeating: "\u{301}\u{316}", count: 50)].map { text in
+            let tree = FilterTree((0..<4).map { filter("+/\(text)\($0)") })
+            let name = topic("a/b")
+            #expect(!tree.hasMatch(for: name) && tree.hasMatch(for: topic("a/\(text)1")))
+            let filters = tree.filters
+            return InstructionCount.of { _ = (tree.matches(name), filters[0] < filters[1]) }
+        }
+        guard let plain = costs[0], let marked = costs[1] else { return }
+        #expect(marked < plain * 3 / 2)
+    }
+
+    @Test("does not change which spellings of a name match")
+    func spellings() {
+        let tree = FilterTree((0..<40).map { filter("caf\u{E9}/\($0)/+") })
+        #expect(tree.matches(topic("cafe\u{301}/7/x")).map(\.filter) == [filter("caf\u{E9}/7/+")])
+    }
+}
+
+extension Bench {
+    /// A shard that is ready to open consumers.
+    static func withConsumers() -> Bench {
+        let bench = Bench()
+        bench.run { $0.startQueueGroups(at: bench.now, into: &$1) }
+        return bench
+    }
+
+    /// Lets the shard finish its work, and reports all its writes as replicated.
+    func replicateAll() {
+        settle()
+        run { $0.replicated(through: ledger.sequence, into: &$1) }
+        settle()
+    }
+
+    /// Opens a connection and a consumer. The reply is the connection's next line.
+    func openConsumer(
+        _ index: UInt32, as principal: Principal, name: String = "c", resumes: Bool = true,
+        expiry: Duration = .seconds(600), will: String? = nil
+    ) -> ConnectionID {
+        let client = open(index, principal)
+        _ = lines(client)
+        var options = ConsumerOptions(name: name, resumes: resumes, expiry: expiry, window: 10)
+        options.will = will.map { LastWill(Command.Publish(topic: topic($0), payload: [48]), delay: .zero) }
+        send(.consumer(.open(options)), from: client)
+        replicateAll()
+        return client
+    }
+
+    /// Subscribes a consumer to filters. Returns whether all were accepted.
+    @discardableResult
+    func consume(_ texts: [String], from client: ConnectionID) -> Bool {
+        _ = lines(client)
+        send(.consumer(.subscribe(texts.map { .init(.init(filter($0)), guarantee: .atLeastOnce) })), from: client)
+        replicateAll()
+        return lines(client).map { $0.contains("subscribed") && !$0.contains("failure") } == [true]
+    }
+}
