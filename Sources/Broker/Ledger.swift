@@ -14,6 +14,9 @@ package protocol Ledger: AnyObject {
     /// The number of cluster members, alive or not, including this node.
     var memberCount: Int { get }
 
+    /// The oldest version of the wire format that a live member uses.
+    var lowestWireVersion: UInt8 { get }
+
     /// The last generation of a topic that was deleted; 0 if there is none.
     func deletedGeneration(of name: TopicName) -> UInt32
 
@@ -78,6 +81,9 @@ extension Ledger {
     package func destroyTopic(_ name: TopicName) -> Result<TopicWrite, Refusal> {
         destroyTopic(name, authorizedBy: nil)
     }
+
+    /// The default for ledgers whose peers all run this build.
+    package var lowestWireVersion: UInt8 { WireVersions.spoken.highest }
 
     /// The default for ledgers that do not remember deleted topics.
     package func deletedGeneration(of name: TopicName) -> UInt32 { 0 }

@@ -17,6 +17,7 @@ final class TestLedger: Ledger {
     var memberCount = 1
     /// Runs just before a topic is changed or deleted, as another event loop could.
     var beforeChange = {}
+    var lowestWireVersion = WireVersions.spoken.highest
     private var taken = 0
     private var registryPositions: [Origin: UInt64] = [:]
     private var heads: [TopicName: Cursor] = [:]

@@ -76,7 +76,12 @@ def blocked_reader(node, topic, count):
 def test_a_narrower_token_does_not_inherit_retained_messages(guarded, topic):
     blocked_reader(guarded, topic, 3)[0].disconnect()
     narrow = token("bob", ["user"], topics={"read": [topic + "/02"]})
-    assert Client(guarded, topic, clean=False, properties=LASTING, password=narrow).message().payload == b"2"
+    client = Client(guarded, topic, clean=False, properties=LASTING, password=narrow)
+    client.subscribe(topic + "/+", 1)
+    assert client.message().payload == b"2"
+    # The narrower token has a separate session. The first one still waits for its acknowledgement.
+    wide = Client(guarded, topic, clean=False, properties=LASTING, password=token("bob", ["user"]))
+    assert wide.message().payload == b"0"
 
 
 def test_a_waiting_retained_message_ends_with_its_permission_or_its_topic(guarded, topic):

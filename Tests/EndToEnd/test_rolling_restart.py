@@ -15,7 +15,7 @@ from test_failover import WHOLE_LIMIT, Publisher, Subscriber, connected, rotated
 
 OLD = {"ROOST_TEST_WIRE_VERSION": "2"}
 # The newest wire version of this build.
-NEWEST = 9
+NEWEST = 10
 
 
 def await_caught_up(node):

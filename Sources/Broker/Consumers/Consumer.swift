@@ -16,7 +16,8 @@ final class Consumer {
     }
 
     let address: ConsumerAddress
-    let key: ConsumerKey
+    /// Changes only while the consumer is claiming, if the directory redirects it.
+    var key: ConsumerKey
     /// The connection that holds the consumer, and its `open` request. It is nil for the dispatcher of a consumer
     /// group, which has no connection.
     let client: (connection: ConnectionID, request: RequestReference)?
@@ -32,6 +33,8 @@ final class Consumer {
     var state: [UInt8] = []
     /// The ids of the latest sessions that held the consumer, oldest first.
     var sessions: [String] = []
+    /// The holder's rights, as the directory last heard of them; nil for a group's dispatcher.
+    var reportedPrincipal: Principal?
 
     init(
         _ key: ConsumerKey, at address: ConsumerAddress, options: ConsumerOptions,

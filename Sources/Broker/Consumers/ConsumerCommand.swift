@@ -32,7 +32,7 @@ package enum ConsumerCommand: Sendable {
 /// How a session opens a consumer.
 package struct ConsumerOptions: Sendable {
     /// The consumer's name, 1 to 1,024 bytes. Each user has a separate namespace, so nobody can open another user's
-    /// consumer.
+    /// consumer. A client that lacks the rights for a consumer of its own user gets a separate one with the same name.
     package var name: String
     /// Whether to resume an existing consumer with this name. If false, the existing consumer is discarded.
     package var resumes: Bool

@@ -19,6 +19,8 @@ extension ByteWriter {
         for value in values { write(&self, value) }
     }
 
+    mutating func consumerRights(_ rights: ConsumerRights?) { optional(rights) { $0.lengthPrefixed($1.encoded) } }
+
     mutating func consumerKey(_ key: ConsumerKey) {
         flag(key.isGroup)
         switch key {
@@ -48,6 +50,10 @@ extension ByteReader {
     mutating func topicFilter() throws(FormatError) -> TopicFilter {
         let text = try string()
         do { return try TopicFilter(text) } catch { throw .invalid("topic filter") }
+    }
+
+    mutating func consumerRights() throws(FormatError) -> ConsumerRights? {
+        try flag() ? ConsumerRights(encoded: Array(lengthPrefixed())) : nil
     }
 
     mutating func consumerKey() throws(FormatError) -> ConsumerKey {

@@ -31,6 +31,9 @@ enum ConsumerLimits {
     /// `enqueue` commands and messages that a group assigns to it.
     static let enqueued = (count: 20_000, bytes: 16 << 20)
 
+    /// A client that lacks some rights of a consumer's last holder can resume the consumer only if it has at most this
+    /// many subscriptions. Each of them must be checked.
+    static let checkedSubscriptions = 1_000
     /// The maximum number of deliveries that a consumer can have in flight.
     static let window = 1_000
     /// How many messages a consumer may load from the log in addition to those in flight. Further messages remain in

@@ -17,7 +17,11 @@ package enum DirectoryMessage: Sendable {
     case save(ConsumerKey, ConsumerAddress, ConsumerSnapshot)
     /// Detaches the consumer from its connection, or cancels `open`. A nil value leaves the stored value unchanged.
     case close(ConsumerKey, ConsumerAddress, ConsumerSnapshot?, expiry: Duration?, keepsWill: Bool)
+    /// Reports that the holder has logged in again, with other rights.
+    case rightsChanged(ConsumerKey, ConsumerAddress, Principal)
 
+    /// Answers `open` if the client must use its separate consumer (see ``ConsumerRights/separateKey(for:)``).
+    case redirected(to: ConsumerKey, OpenRequest)
     /// Answers `open`. The directory then records which connection holds the consumer, and sends `saved` when that
     /// record is replicated.
     case granted(ConsumerID, generation: UInt64, resuming: ConsumerSnapshot?)
@@ -33,6 +37,8 @@ package enum DirectoryMessage: Sendable {
         let resumes: Bool
         let expiry: Duration
         let will: StoredWill?
+        /// The client's rights; nil for a group.
+        let rights: ConsumerRights?
     }
 }
 
@@ -43,6 +49,8 @@ package enum ConsumerMessage: Sendable {
     /// Answers `inquiry`. If `isTaken` is true, the asking node must give up its attempt to open or clean up the
     /// consumer.
     case answer(ConsumerKey, number: UInt64, from: Origin, ConsumerRecord?, isTaken: Bool)
+    /// Answers `inquiry`: a connection holds the consumer, and the asking client lacks the rights to take it over.
+    case denied(ConsumerKey, number: UInt64)
     /// Tells a new member that its group has started.
     case admitted(ConsumerID, group: ConsumerKey)
     /// Gives a message to a group member.
@@ -56,6 +64,19 @@ package enum ConsumerMessage: Sendable {
         /// When the asking node began to open the consumer; nil if it only wants to read the record. If two nodes try
         /// to open a consumer concurrently, the later attempt wins.
         let opensAt: WallTime?
+        /// The rights of the client that opens the consumer; nil if there is no client, or if a node runs an earlier
+        /// build.
+        var rights: ConsumerRights?
+    }
+
+    /// The minimum wire format version that a node needs to decode the message.
+    var needs: UInt8 {
+        switch self {
+        case .inquiry(_, let inquiry, _) where inquiry.rights != nil: WireVersions.consumerRights
+        case .answer(_, _, _, let record?, _) where record.rights != nil: WireVersions.consumerRights
+        case .denied: WireVersions.consumerRights
+        default: WireVersions.consumers
+        }
     }
 
     /// Identifies a message that a group has given to a member.
@@ -90,19 +111,25 @@ extension ConsumerMessage {
     func encode(into writer: inout ByteWriter) {
         switch self {
         case .inquiry(let key, let inquiry, let peer):
-            writer.u8(0)
+            writer.u8(inquiry.rights == nil ? 0 : 10)
             writer.consumerKey(key)
             writer.origin(inquiry.origin)
             writer.varint(inquiry.number)
             writer.optional(inquiry.opensAt) { $0.u64(UInt64(bitPattern: $1.milliseconds)) }
             writer.origin(peer)
+            if let rights = inquiry.rights { writer.consumerRights(rights) }
         case .answer(let key, let number, let origin, let record, let isTaken):
-            writer.u8(1)
+            writer.u8(record?.rights == nil ? 1 : 11)
             writer.consumerKey(key)
             writer.varint(number)
             writer.origin(origin)
             writer.optional(record) { $1.encode(into: &$0) }
             writer.flag(isTaken)
+            if let rights = record?.rights { writer.consumerRights(rights) }
+        case .denied(let key, let number):
+            writer.u8(12)
+            writer.consumerKey(key)
+            writer.varint(number)
         case .admitted(let id, let group):
             writer.u8(2)
             writer.varint(id)
@@ -122,22 +149,28 @@ extension ConsumerMessage {
     }
 
     init(from reader: inout ByteReader) throws(FormatError) {
-        switch try reader.u8() {
-        case 0:
+        let kind = try reader.u8()
+        switch kind {
+        case 0, 10:
             let (key, origin, number) = try (reader.consumerKey(), reader.origin(), reader.varint())
             let time = try reader.flag() ? WallTime(milliseconds: Int64(bitPattern: reader.u64())) : nil
-            self = .inquiry(key, Inquiry(origin: origin, number: number, opensAt: time), to: try reader.origin())
-        case 1:
-            self = try .answer(
-                reader.consumerKey(), number: reader.varint(), from: reader.origin(),
-                reader.flag() ? ConsumerRecord(from: &reader) : nil, isTaken: reader.flag())
+            let peer = try reader.origin()
+            let rights = kind == 10 ? try reader.consumerRights() : nil
+            self = .inquiry(key, Inquiry(origin: origin, number: number, opensAt: time, rights: rights), to: peer)
+        case 1, 11:
+            let (key, number, origin) = try (reader.consumerKey(), reader.varint(), reader.origin())
+            var record = try reader.flag() ? ConsumerRecord(from: &reader) : nil
+            let isTaken = try reader.flag()
+            if kind == 11 { record?.rights = try reader.consumerRights() }
+            self = .answer(key, number: number, from: origin, record, isTaken: isTaken)
+        case 12: self = try .denied(reader.consumerKey(), number: reader.varint())
         case 2: self = try .admitted(reader.varint(), group: reader.consumerKey())
         case 3:
             let (id, group, assignment) = try (reader.varint(), reader.consumerKey(), Assignment(from: &reader))
             let (isRedelivery, record) = try (reader.flag(), Record.decode(from: &reader))
             self = .assigned(id, group: group, assignment, record, isRedelivery: isRedelivery)
         case 4: self = try .returned(Assignment(from: &reader), isCompleted: reader.flag())
-        case let kind: throw .invalid("consumer message kind \(kind)")
+        default: throw .invalid("consumer message kind \(kind)")
         }
     }
 }

@@ -67,13 +67,7 @@ extension ConsumerProgress {
         guard !bytes.isEmpty else { return }
         var reader = ByteReader(bytes)
         var partitions = PartitionNumbers()
-        for _ in try reader.listIndices() {
-            let id = try ConsumerSubscription.ID(reader.topicFilter(), group: reader.flag() ? reader.string() : nil)
-            subscriptions.append(
-                try ConsumerSubscription(
-                    id, guarantee: reader.enumeration(), skipsOwn: reader.flag(),
-                    options: Array(reader.lengthPrefixed())))
-        }
+        for _ in try reader.listIndices() { subscriptions.append(try reader.subscription()) }
         state = Array(try reader.lengthPrefixed())
         for _ in try reader.listIndices() { sessions.append(try reader.string()) }
         lastNumber = try reader.u16()
@@ -96,6 +90,20 @@ extension ConsumerProgress {
                 try cursors[topic, default: Cursor()].advance(partitions.read(from: &reader), to: reader.ordinal())
             }
         }
+    }
+
+    /// Decodes only the subscriptions; nil if there are more than `limit`, or if the bytes are damaged.
+    static func subscriptions(in bytes: [UInt8], atMost limit: Int) -> [ConsumerSubscription]? {
+        var reader = ByteReader(bytes)
+        return try? (0..<reader.count(upTo: limit)).map { _ in try reader.subscription() }
+    }
+}
+
+extension ByteReader {
+    fileprivate mutating func subscription() throws(FormatError) -> ConsumerSubscription {
+        let id = try ConsumerSubscription.ID(topicFilter(), group: flag() ? string() : nil)
+        return try ConsumerSubscription(
+            id, guarantee: enumeration(), skipsOwn: flag(), options: Array(lengthPrefixed()))
     }
 }
 

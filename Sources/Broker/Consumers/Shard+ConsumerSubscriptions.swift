@@ -209,6 +209,7 @@ extension Shard {
             consumer.steps.append(.save(.admitMembers))
         }
         consumer.stage = .open
+        reportRights(of: consumer, &turn)
         // The stored record says that some of the restored deliveries were never sent. They are about to be sent, so
         // schedule a save that updates the record.
         if consumer.window.hasQueued { consumer.saves.noteProgress(&turn) }

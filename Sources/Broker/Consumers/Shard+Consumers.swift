@@ -66,6 +66,7 @@ extension Shard {
             .exclusive(user: Array(principal.user.utf8), name: Array(options.name.utf8)),
             at: newConsumerAddress(&turn), options: options, client: (connection, reference))
         consumer.sessions = [sessions[sessionIndex].name]
+        consumer.reportedPrincipal = principal
         sessions[sessionIndex].deferReply()
         claim(consumer, for: principal, will: will, &turn)
     }
@@ -79,7 +80,8 @@ extension Shard {
         consumers.insert(consumer)
         let request = DirectoryMessage.OpenRequest(
             address: consumer.address, account: principal.user, isAdmin: access.isAdmin(principal),
-            resumes: consumer.options.resumes, expiry: consumer.options.expiry, will: will)
+            resumes: consumer.options.resumes, expiry: consumer.options.expiry, will: will,
+            rights: consumer.key.isGroup ? nil : ConsumerRights(of: principal))
         turn.send(.open(consumer.key, request), toDirectoryOf: location.origin)
     }
 
@@ -223,6 +225,17 @@ extension Shard {
         else { return }
         guard user.elementsEqual(sessions[sessionIndex].principal.user.utf8) else { return evict(consumer, &turn) }
         for id in consumer.subscriptions.memberships.keys { announceMembership(id, of: consumer, &turn) }
+        if consumer.isOpen { reportRights(of: consumer, &turn) }
+    }
+
+    /// Tells the directory if the holder's rights have changed since the last report.
+    func reportRights(of consumer: Consumer, _ turn: inout Turn) {
+        guard let principal = session(of: consumer).map({ sessions[$0].principal }),
+            consumer.reportedPrincipal?.hasRights(of: principal) == false
+        else { return }
+        consumer.reportedPrincipal = principal
+        turn.send(.rightsChanged(consumer.key, consumer.address, principal), toDirectoryOf: location.origin)
+        consumer.saves.noteProgress(&turn)
     }
 
     // MARK: Inputs
@@ -268,6 +281,12 @@ extension Shard {
             directory?.save(key, address, snapshot, &turn)
         case .close(let key, let address, let snapshot, let expiry, let keepsWill):
             directory?.close(key, address, snapshot, expiry: expiry, keepsWill: keepsWill, &turn)
+        case .rightsChanged(let key, let address, let principal):
+            directory?.rightsChanged(key, address, to: ConsumerRights(of: principal))
+        case .redirected(let key, let request):
+            guard let consumer = consumers[request.address.id] else { break }
+            consumer.key = key
+            turn.send(.open(key, request), toDirectoryOf: location.origin)
         case .granted(let id, let generation, let snapshot):
             if let consumer = consumers[id] { restore(consumer, generation: generation, from: snapshot, &turn) }
         case .saved(let id, let refusal): if let consumer = consumers[id] { saved(consumer, refusal, &turn) }
@@ -288,6 +307,7 @@ extension Shard {
             deliver(ledger.drainMailbox(), &turn)
             directory?.answered(key, number: number, by: peer, record, isTaken: isTaken, &turn)
             deliverDirectoryWrites(&turn)
+        case .denied(let key, let number): directory?.denied(key, number: number, &turn)
         case .admitted(let id, let group):
             guard let consumer = consumers[id], let subscription = consumer.subscriptions[group] else { return }
             consumer.subscriptions.markStarted(subscription.id)
@@ -305,7 +325,7 @@ extension Shard {
             deliverDirectoryWrites(&turn)
         case .assigned(_, _, let assignment, _, _): returned(assignment, isCompleted: false, &turn)
         // Nothing to do: the node that waits for one of these messages will time out.
-        case .answer, .admitted, .returned: break
+        case .answer, .denied, .admitted, .returned: break
         }
     }
 

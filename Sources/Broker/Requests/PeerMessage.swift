@@ -64,7 +64,7 @@ package enum PeerMessage: Sendable {
     /// The minimum wire format version that a node needs to decode the peer message.
     package var needs: UInt8 {
         switch self {
-        case .consumer: WireVersions.consumers
+        case .consumer(let message): message.needs
         case .users: WireVersions.users
         case .numbering, .instruction, .census, .counted: WireVersions.contentTypes
         case .webhooksDone: WireVersions.occupancy

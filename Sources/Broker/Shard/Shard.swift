@@ -138,7 +138,8 @@ package final class Shard {
         groups = QueueGroups(settings: settings, location: location)
         memberships = GroupMemberships(settings: settings, location: location)
         directory =
-            location.loop == ConsumerDirectory.loop ? ConsumerDirectory(settings: settings, ledger: ledger) : nil
+            location.loop == ConsumerDirectory.loop
+            ? ConsumerDirectory(settings: settings, access: access, ledger: ledger) : nil
         topicWork = TopicWork(topicsPerTurn: settings.topicsPerTurn)
         agenda = Agenda(after: Self.firstNumber(at: location))
         acknowledgements = PendingAcknowledgements(
@@ -207,6 +208,7 @@ package final class Shard {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         access = policy
+        directory?.setAccess(policy)
         wakeDispatchers(&turn)
         for sessionIndex in sessions.indexes { checkAccess(sessionIndex, &turn) }
     }

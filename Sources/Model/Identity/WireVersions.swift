@@ -11,7 +11,8 @@
 /// - Version 7: the names of deleted topics can be replaced by fingerprints; nodes report who is connected to them.
 /// - Version 8: a frame can signal that no publisher is waiting for its records.
 /// - Version 9: content types and headers of messages.
-/// - Version 10: nodes confirm each other's changes to topics.
+/// - Version 10: nodes confirm each other's changes to topics; a node that opens a durable consumer sends the rights of
+///   its client.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     /// The lowest supported version.
     package let lowest: UInt8
@@ -53,6 +54,8 @@ package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
     package static let contentTypes: UInt8 = 9
     /// The first version in which nodes confirm each other's changes to topics.
     package static let topicConfirmations: UInt8 = 10
+    /// The first version in which the peer messages of durable consumers contain the rights of clients.
+    package static let consumerRights: UInt8 = 10
 
     package init(_ range: ClosedRange<UInt8>) {
         lowest = range.lowerBound

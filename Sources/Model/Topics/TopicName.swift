@@ -163,6 +163,12 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
         return filter.withUTF8 { filter in name.withUTF8 { Self.matches(filter, $0) } }
     }
 
+    /// Whether this filter matches every name that `other` matches.
+    package func covers(_ other: TopicFilter) -> Bool {
+        if let name = other.exact { return matches(name) }
+        return !levels.isEmpty && covers(other.levels, isSystem: other.text.utf8.first == UInt8(ascii: "$"))
+    }
+
     /// Whether this filter, which has a wildcard, matches everything that the levels of a name or filter stand for.
     func covers(_ other: [TopicLevel], isSystem: Bool) -> Bool {
         if isSystem, levels[0].isWildcard { return false }

@@ -179,6 +179,8 @@ package final class LoopLedger: Ledger, Sendable {
 
     package var memberCount: Int { shared.read { $0.registry.members.count } }
 
+    package var lowestWireVersion: UInt8 { shared.lowestWireVersion.load(ordering: .relaxed) }
+
     package func deletedGeneration(of name: TopicName) -> UInt32 { shared.read { $0.registry.ended(name) } }
 
     package func registryPosition(of origin: Origin) -> UInt64 { shared.read { $0.vector[origin, .system] } }

@@ -21,9 +21,11 @@ struct ConsumerClaim {
     private var answered: Set<NodeID> = []
     private(set) var newest: ConsumerRecord?
 
-    init(for request: DirectoryMessage.OpenRequest?, origin: Origin, _ turn: inout Turn) {
+    init(for request: DirectoryMessage.OpenRequest?, origin: Origin, wireVersion: UInt8, _ turn: inout Turn) {
         self.request = request
-        inquiry = .init(origin: origin, number: turn.nextNumber(), opensAt: request == nil ? nil : turn.now.wall)
+        inquiry = .init(
+            origin: origin, number: turn.nextNumber(), opensAt: request == nil ? nil : turn.now.wall,
+            rights: wireVersion >= WireVersions.consumerRights ? request?.rights : nil)
         startTime = turn.now.monotonic
     }
 
@@ -53,7 +55,13 @@ struct ConsumerClaim {
     func isOverdue(at now: MonotonicTime) -> Bool { now >= startTime + Self.timeout }
 
     /// Whether this claim wins against a concurrent claim of another node. Both nodes reach the same result.
+    ///
+    /// The client with more rights wins, so that a weaker token cannot keep it out. Otherwise, the later claim wins.
     func beats(_ other: ConsumerMessage.Inquiry) -> Bool {
+        if let own = inquiry.rights, let rival = other.rights {
+            if own.exceeds(rival) { return true }
+            if rival.exceeds(own) { return false }
+        }
         let never = WallTime(milliseconds: .min)
         return (inquiry.opensAt ?? never, inquiry.origin) > (other.opensAt ?? never, other.origin)
     }

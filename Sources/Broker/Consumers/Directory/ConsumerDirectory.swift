@@ -6,6 +6,9 @@ import Model
 /// To open a consumer, the directory asks all reachable nodes for the consumer's record (``ConsumerClaim``). If the
 /// consumer is open on one of these nodes, that node first takes the consumer away from its holder. That node then
 /// answers with the final record.
+///
+/// A client that lacks the rights for a consumer (``ConsumerRights``) leaves it untouched, and is redirected to a
+/// separate consumer. A refusal would lock a client out of its MQTT client id when its rights are reduced.
 struct ConsumerDirectory {
     /// The event loop that runs the directory.
     static let loop = 0
@@ -18,9 +21,11 @@ struct ConsumerDirectory {
     /// How many inquiries from other nodes about one consumer can wait for an answer. Further inquiries are rejected:
     /// their answer has `isTaken` set.
     private static let inquiryLimit = 64
+    private static let contention = "another connection is opening the same consumer"
 
     private let settings: ShardSettings
     private let ledger: any Ledger
+    private var access: AccessPolicy
     private var table: ConsumerTable
     private var loader: ConsumerTableLoader
     private var peers = Peers()
@@ -42,8 +47,9 @@ struct ConsumerDirectory {
         var record: ConsumerRecord
     }
 
-    init(settings: ShardSettings, ledger: any Ledger) {
+    init(settings: ShardSettings, access: AccessPolicy, ledger: any Ledger) {
         self.settings = settings
+        self.access = access
         self.ledger = ledger
         table = ConsumerTable(settings: settings, ledger: ledger)
         loader = ConsumerTableLoader(settings: settings)
@@ -108,12 +114,58 @@ struct ConsumerDirectory {
     /// Forgets all records, because an admin has deleted the table.
     mutating func tableDeleted() { table = ConsumerTable(settings: settings, ledger: ledger) }
 
+    // MARK: Rights
+
+    mutating func setAccess(_ policy: AccessPolicy) { access = policy }
+
+    /// Notes that a holder has gained rights. If it has lost any, the consumer keeps the rights that it had, because
+    /// its subscriptions may need them.
+    mutating func rightsChanged(_ key: ConsumerKey, _ address: ConsumerAddress, to rights: ConsumerRights) {
+        guard let holder = holders[key], holder.address == address,
+            holder.record.rights.map(rights.includes) == true
+        else { return }
+        holders[key]!.record.rights = rights
+    }
+
+    /// The record of a consumer that exists, as far as this node knows.
+    private func liveRecord(of key: ConsumerKey) -> ConsumerRecord? {
+        holders[key]?.record ?? table[key].flatMap { $0.status == .ended ? nil : $0 }
+    }
+
+    /// Whether a client must use its separate consumer: it has one already, or it may not open the consumer `record`.
+    private func mustRedirect(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ record: ConsumerRecord?)
+        -> Bool
+    {
+        guard let rights = request.rights else { return false }
+        if let separate = rights.separateKey(for: key), liveRecord(of: separate) != nil { return true }
+        return record.map { !rights.allowsOpening($0, under: access) } ?? false
+    }
+
+    private func redirect(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ turn: inout Turn) {
+        guard let separate = request.rights?.separateKey(for: key) else {
+            let refusal = Refusal.permissionDenied(action: "open this consumer", topic: TopicName.consumers.text)
+            return turn.send(.saved(request.address.id, refusal), to: request.address)
+        }
+        turn.send(.redirected(to: separate, request), to: request.address)
+    }
+
+    /// Handles another node's answer that a client may not take over a consumer.
+    mutating func denied(_ key: ConsumerKey, number: UInt64, _ turn: inout Turn) {
+        guard claims[key]?.inquiry.number == number, let request = claims[key]?.request else { return }
+        endClaim(key, &turn)
+        redirect(key, request, &turn)
+    }
+
     // MARK: Holders
 
     mutating func open(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ turn: inout Turn) {
+        guard !mustRedirect(key, request, liveRecord(of: key)) else { return redirect(key, request, &turn) }
+        if let rights = request.rights, claims[key]?.request?.rights?.exceeds(rights) == true {
+            return turn.send(.saved(request.address.id, .unavailable(Self.contention)), to: request.address)
+        }
         abandonClaim(key, &turn)
         if let holder = holders[key] { turn.send(.evicted(holder.address.id), to: holder.address) }
-        claims[key] = ConsumerClaim(for: request, origin: ledger.origin, &turn)
+        claims[key] = ConsumerClaim(for: request, origin: ledger.origin, wireVersion: ledger.lowestWireVersion, &turn)
         retryClaim(key, &turn)
     }
 
@@ -184,6 +236,9 @@ struct ConsumerDirectory {
 
     /// Handles another node's request for the record of a consumer.
     mutating func inquired(_ key: ConsumerKey, _ inquiry: ConsumerMessage.Inquiry, _ turn: inout Turn) {
+        if let rights = inquiry.rights, let holder = holders[key], !rights.allowsOpening(holder.record, under: access) {
+            return turn.send(.denied(key, number: inquiry.number), toDirectoryOf: inquiry.origin)
+        }
         // The other node may want to clean up a consumer that a live node still manages. This can happen if the other
         // node has just started and does not know all live nodes yet.
         let isCaredFor = holders[key] != nil || table[key].map { peers.runs.contains($0.version.writer) } == true
@@ -199,8 +254,11 @@ struct ConsumerDirectory {
     }
 
     private func answer(_ inquiry: ConsumerMessage.Inquiry, about key: ConsumerKey, isTaken: Bool, _ turn: inout Turn) {
+        var record = isTaken ? nil : table[key]
+        // The asking node may run an earlier build, which cannot read rights.
+        if inquiry.rights == nil { record?.rights = nil }
         turn.send(
-            .answer(key, number: inquiry.number, from: ledger.origin, isTaken ? nil : table[key], isTaken: isTaken),
+            .answer(key, number: inquiry.number, from: ledger.origin, record, isTaken: isTaken),
             toDirectoryOf: inquiry.origin)
     }
 
@@ -238,12 +296,15 @@ struct ConsumerDirectory {
         }
         endClaim(key, &turn)
         if let request = claim.request {
+            guard !mustRedirect(key, request, claim.newest.flatMap { $0.status == .ended ? nil : $0 }) else {
+                return redirect(key, request, &turn)
+            }
             do throws(Refusal) {
                 try grant(key, request, after: claim.newest, awaitsReplicas: hasMajority, &turn)
             } catch {
                 turn.send(.saved(request.address.id, error), to: request.address)
             }
-        } else if let record = claim.newest, record.version == table[key]?.version {
+        } else if let record = table[key], record.version == claim.newest?.version {
             cleanUp(record, &turn)
         }
     }
@@ -264,7 +325,7 @@ struct ConsumerDirectory {
             key: key, account: request.account, version: .init(term: term, writer: ledger.origin),
             generation: previous?.generation ?? term,
             status: request.expiry > .zero || request.will != nil ? .held : .ended, since: now, expiry: request.expiry,
-            will: request.will)
+            will: request.will, rights: request.rights)
         if request.expiry > .zero, let previous { record.snapshot = previous.snapshot }
         var holder = Holder(address: address, isAdmin: request.isAdmin, record: record)
         let sequence = record.status == .held || (newest?.status ?? .ended) != .ended ? try store(&holder) : nil
@@ -275,7 +336,7 @@ struct ConsumerDirectory {
     }
 
     private mutating func abandonClaim(
-        _ key: ConsumerKey, because reason: String = "another connection is opening the same consumer",
+        _ key: ConsumerKey, because reason: String = ConsumerDirectory.contention,
         _ turn: inout Turn
     ) {
         if let address = claims[key]?.request?.address {
@@ -327,7 +388,7 @@ struct ConsumerDirectory {
         guard time <= now else { return reviews.schedule(key, after: time - now, &turn) }
         if writer == ledger.origin { return cleanUp(record, &turn) }
         guard reviews.allowsTakeover(of: key, runningClaims: claims.count, &turn) else { return }
-        claims[key] = ConsumerClaim(for: nil, origin: ledger.origin, &turn)
+        claims[key] = ConsumerClaim(for: nil, origin: ledger.origin, wireVersion: ledger.lowestWireVersion, &turn)
         retryClaim(key, &turn)
     }
 

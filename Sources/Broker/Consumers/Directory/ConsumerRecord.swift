@@ -56,16 +56,21 @@ package struct ConsumerRecord: Sendable {
     var expiry: Duration
     var will: StoredWill?
     var snapshot = ConsumerSnapshot()
+    /// The rights of the last holder; nil for a group, and in records of earlier builds. They are encoded after the
+    /// record, where earlier builds ignore them.
+    var rights: ConsumerRights?
 
     /// The approximate size in bytes.
-    var size: Int { snapshot.progress.count + (will?.draft.size ?? 0) }
+    var size: Int { snapshot.progress.count + (will?.draft.size ?? 0) + (rights?.encoded.count ?? 0) }
 
     /// Records that no connection holds the consumer any more.
     mutating func release(at time: WallTime) {
         if status == .held { (status, since) = (.released, time) }
     }
 
-    mutating func end(at time: WallTime) { (status, since, will, snapshot) = (.ended, time, nil, ConsumerSnapshot()) }
+    mutating func end(at time: WallTime) {
+        (status, since, will, snapshot, rights) = (.ended, time, nil, ConsumerSnapshot(), nil)
+    }
 }
 
 /// The part of a consumer's record that comes from the open consumer, rather than from the directory.
@@ -104,6 +109,7 @@ extension ConsumerRecord {
     var row: [UInt8] {
         var bytes = ByteWriter(reservingCapacity: size + 128)
         encode(into: &bytes)
+        bytes.consumerRights(rights)
         var fields = [("user", account), ("status", "\(status)")]
         switch key {
         case .exclusive(_, let name): fields.append(("consumer", String(decoding: name, as: UTF8.self)))
@@ -127,6 +133,7 @@ extension ConsumerRecord {
             else { return nil }
             var reader = ByteReader(bytes)
             try self.init(from: &reader)
+            if !reader.isAtEnd { rights = try reader.consumerRights() }
         } catch {
             return nil
         }

@@ -1,0 +1,148 @@
+import Broker
+import Model
+import Testing
+
+@Suite("A consumer of a user with several tokens")
+struct ConsumerRightsTests {
+    private let bench = Bench.withConsumers()
+    private let full = Principal(user: "ann", roles: ["user"])
+
+    init() { for name in ["a/1", "b/1"] { bench.create(name) } }
+
+    private func token(reading texts: String...) -> Principal {
+        Principal(
+            user: "ann", roles: ["user"], narrowing: TopicNarrowing(read: texts.map(filter), write: [], manage: []))
+    }
+
+    /// Opens the consumer, and subscribes it to a filter.
+    private func holder(
+        _ principal: Principal, of text: String, expiry: Duration = .seconds(600), will: String? = nil
+    ) -> ConnectionID {
+        let client = bench.openConsumer(0, as: principal, expiry: expiry, will: will)
+        #expect(bench.consume([text], from: client))
+        return client
+    }
+
+    @Test("is not taken over by a token without its rights", arguments: [false, true], [0, 600])
+    func takeover(resumes: Bool, seconds: Int) {
+        let owner = holder(full, of: "a/1", expiry: .seconds(seconds))
+        let other = bench.openConsumer(1, as: token(reading: "b/#"), resumes: resumes, expiry: .seconds(seconds))
+        bench.publish("a/1", "7")
+        bench.deliver()
+        #expect(bench.lines(other) == ["created"] && bench.lines(owner) == ["#1 7"])
+    }
+
+    @Test("is not discarded by a token without its rights", arguments: ["a/1", "a/+", "+/1", "#"])
+    func discarding(text: String) {
+        bench.close(holder(full, of: text))
+        bench.publish("a/1", "7")
+        let weaker = [token(reading: "b/#"), Principal(user: "ann", roles: [])]
+        for principal in weaker { bench.close(bench.openConsumer(1, as: principal, resumes: false, expiry: .zero)) }
+        #expect(bench.lines(bench.openConsumer(0, as: full)) == ["resumed", "#1 7"])
+    }
+
+    @Test("is resumed by a narrower token that has the rights for its subscriptions", arguments: ["a/1", "a/+", "a/#"])
+    func covered(text: String) {
+        bench.close(holder(full, of: text))
+        #expect(bench.lines(bench.openConsumer(1, as: token(reading: "a/#"))) == ["resumed"])
+    }
+
+    @Test("is resumed by a token that has gained rights, even if its wildcard is wider")
+    func widened() {
+        bench.close(holder(token(reading: "a/1"), of: "#"))
+        #expect(bench.lines(bench.openConsumer(1, as: token(reading: "a/+", "b/1"))) == ["resumed"])
+        #expect(bench.lines(bench.openConsumer(2, as: token(reading: "a/1"))) == ["created"])
+    }
+
+    @Test("does not publish its will for a token that may not write it")
+    func will() {
+        let owner = holder(full, of: "a/1", will: "b/1")
+        #expect(bench.lines(bench.openConsumer(1, as: token(reading: "#"))) == ["created"])
+        #expect(bench.lines(owner).isEmpty && bench.ledger.head(topic("b/1")).isEmpty)
+    }
+
+    @Test("leaves a client with reduced rights a separate consumer, which outlasts the first")
+    func reduced() {
+        bench.close(holder(full, of: "a/1", expiry: .seconds(5)))
+        bench.close(holder(token(reading: "b/1", "c"), of: "b/1"))
+        bench.publish("b/1", "7")
+        for _ in 0..<3 { bench.wait(.seconds(20)) }
+        #expect(bench.lines(bench.openConsumer(0, as: token(reading: "c", "b/1"))) == ["resumed", "#1 7"])
+    }
+
+    @Test("is protected by the rights that its holder gains later")
+    func renewed() {
+        let owner = holder(token(reading: "b/1"), of: "b/1")
+        bench.send(.authenticate(token: "full"), from: owner)
+        let reference = bench.verifications.removeFirst().reference
+        bench.run { $0.verified(owner, reference, .success(full), at: bench.now, into: &$1) }
+        #expect(bench.consume(["a/1"], from: owner))
+        #expect(bench.lines(bench.openConsumer(1, as: token(reading: "b/1"))) == ["created"])
+        #expect(bench.lines(owner).isEmpty)
+    }
+
+    @Test("is still protected after a restart")
+    func restart() {
+        bench.close(holder(full, of: "a/1"))
+        let restarted = Bench(ledger: bench.ledger)
+        restarted.run { $0.startQueueGroups(at: restarted.now, into: &$1) }
+        #expect(restarted.lines(restarted.openConsumer(0, as: token(reading: "b/1"))) == ["created"])
+        #expect(restarted.lines(restarted.openConsumer(1, as: full)) == ["resumed"])
+    }
+
+    /// A second node, which receives none of the first node's records.
+    private func peer() -> Bench {
+        let peer = Bench(ledger: TestLedger(home: TestLedger.origin(2)))
+        peer.run { $0.startQueueGroups(at: peer.now, into: &$1) }
+        peer.peersAre([bench.ledger.home])
+        bench.peersAre([peer.ledger.home])
+        return peer
+    }
+
+    /// Carries the encoded peer messages between the nodes. Returns the highest wire version that they needed.
+    @discardableResult
+    private func exchange(with peer: Bench) throws -> UInt8 {
+        var needs: UInt8 = 0
+        while !bench.peerMessages.isEmpty || !peer.peerMessages.isEmpty {
+            let (from, to) = bench.peerMessages.isEmpty ? (peer, bench) : (bench, peer)
+            let message = try PeerMessage(from.peerMessages.removeFirst().peerMessage.encoded)
+            if case .consumer = message { needs = max(needs, message.needs) }
+            to.run { $0.route(message, at: to.now, into: &$1) }
+        }
+        for node in [bench, peer] { node.replicateAll() }
+        return needs
+    }
+
+    @Test("is protected on another node", arguments: [(0, true), (600, true), (600, false)])
+    func remote(seconds: Int, isConnected: Bool) throws {
+        let owner = holder(full, of: "a/1", expiry: .seconds(seconds))
+        if !isConnected { bench.close(owner) }
+        let peer = peer()
+        let other = peer.openConsumer(0, as: token(reading: "b/1"))
+        try exchange(with: peer)
+        #expect(peer.lines(other) == ["created"] && bench.lines(owner).isEmpty)
+        let successor = peer.openConsumer(1, as: full)
+        try exchange(with: peer)
+        #expect(peer.lines(successor).first == (seconds > 0 ? "resumed" : "created"))
+        #expect(bench.lines(owner) == (isConnected ? ["taken over"] : []))
+    }
+
+    @Test("goes to the stronger of two tokens that open it at once", arguments: [false, true])
+    func contention(onSameNode: Bool) throws {
+        let peer = peer()
+        let owner = bench.openConsumer(0, as: full)
+        _ = (onSameNode ? bench : peer).openConsumer(1, as: token(reading: "b/1"))
+        try exchange(with: peer)
+        #expect(bench.lines(owner) == ["created"])
+    }
+
+    @Test("sends no rights while a node runs an earlier build")
+    func earlierBuild() throws {
+        bench.close(holder(full, of: "a/1"))
+        let peer = peer()
+        peer.ledger.lowestWireVersion = WireVersions.consumers
+        let successor = peer.openConsumer(0, as: full)
+        #expect(try exchange(with: peer) == WireVersions.consumers)
+        #expect(peer.lines(successor) == ["resumed"])
+    }
+}
