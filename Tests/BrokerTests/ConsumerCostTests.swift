@@ -45,6 +45,46 @@ struct ConsumerCostTests {
         let tree = FilterTree((0..<40).map { filter("caf\u{E9}/\($0)/+") })
         #expect(tree.matches(topic("cafe\u{301}/7/x")).map(\.filter) == [filter("caf\u{E9}/7/+")])
     }
+
+    /// Gives a consumer a state of 64 KiB.
+    private func enlarge(_ client: ConnectionID) {
+        bench.send(.consumer(.setState([UInt8](repeating: 1, count: 65_536))), from: client)
+    }
+
+    @Test("is limited when a large one is opened and closed again and again")
+    func reopening() {
+        for (principal, name) in [(ann, "large"), (ann, "small"), (bob, "large")] {
+            let client = bench.openConsumer(0, as: principal, name: name)
+            if name == "large" { enlarge(client) }
+            bench.close(client)
+        }
+        func reopen(_ name: String, as principal: Principal) -> Bool {
+            let client = bench.openConsumer(0, as: principal, name: name)
+            defer { bench.close(client) }
+            return bench.lines(client) == ["resumed"]
+        }
+        // Each round stores 60 KiB more than is free, twice. So 16 MiB last for 137 rounds.
+        #expect((130...140).contains((0..<150).count { _ in reopen("large", as: ann) }))
+        #expect(reopen("small", as: ann) && reopen("large", as: bob))
+        bench.wait(.milliseconds(100))
+        #expect(reopen("large", as: ann))
+    }
+
+    @Test("is limited when one saves a large state again and again")
+    func saving() {
+        let client = bench.openConsumer(0, as: ann)
+        let before = bench.ledger.sequence
+        // This record is too small for the minimum time between two saves.
+        for _ in 0..<330 {
+            bench.send(.consumer(.setState([UInt8](repeating: 1, count: 60 << 10))), from: client)
+            bench.run { $0.advance(to: bench.now, into: &$1) }
+            bench.run { $0.replicated(through: bench.ledger.sequence, into: &$1) }
+        }
+        #expect((285...300).contains(bench.ledger.sequence - before))
+        bench.wait(.milliseconds(100))
+        bench.replicateAll()
+        #expect(bench.shard.pendingCount(of: client) == 0)
+    }
 }
 
 extension Bench {

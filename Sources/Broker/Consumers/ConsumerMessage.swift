@@ -27,6 +27,8 @@ package enum DirectoryMessage: Sendable {
     case granted(ConsumerID, generation: UInt64, resuming: ConsumerSnapshot?)
     /// Reports that a write is replicated, or why `open` or `save` failed.
     case saved(ConsumerID, Refusal?)
+    /// Tells a consumer not to save again before this time. Sent before `saved`.
+    case throttled(ConsumerID, until: MonotonicTime)
     /// Tells a consumer to close, because another connection has opened it.
     case evicted(ConsumerID)
 

@@ -56,6 +56,11 @@ struct ConsumerSaves {
         (inFlight, waiting, dueAt, lastSize) = (waiting + [.send(through: serial)], [], .distantFuture, size)
     }
 
+    /// Delays the save that follows the current one.
+    mutating func postponeNext(until time: MonotonicTime) {
+        (earliest, dueAt) = (max(earliest, time), max(dueAt, time))
+    }
+
     /// Notes that the current save has been replicated. Returns the actions that were waiting for it.
     mutating func succeeded(_ turn: inout Turn) -> [Action] {
         turn.schedule(.consumer(id, .save), at: dueAt)

@@ -290,6 +290,7 @@ extension Shard {
         case .granted(let id, let generation, let snapshot):
             if let consumer = consumers[id] { restore(consumer, generation: generation, from: snapshot, &turn) }
         case .saved(let id, let refusal): if let consumer = consumers[id] { saved(consumer, refusal, &turn) }
+        case .throttled(let id, let time): consumers[id]?.saves.postponeNext(until: time)
         case .evicted(let id): if let consumer = consumers[id] { evict(consumer, &turn) }
         }
         deliverDirectoryWrites(&turn)

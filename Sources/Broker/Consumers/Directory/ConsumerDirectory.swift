@@ -21,6 +21,9 @@ struct ConsumerDirectory {
     /// How many inquiries from other nodes about one consumer can wait for an answer. Further inquiries are rejected:
     /// their answer has `isTaken` set.
     private static let inquiryLimit = 64
+    /// A user with more debt than this cannot create stored consumers. A new consumer is small when it is opened, but
+    /// can be large when it is closed, and closing cannot be refused.
+    private static let creationDebtLimit: Duration = .seconds(10)
     private static let contention = "another connection is opening the same consumer"
 
     private let settings: ShardSettings
@@ -37,6 +40,10 @@ struct ConsumerDirectory {
     /// The users who have connected members in each group.
     private var usersOfGroups: [ConsumerKey: [String]] = [:]
     private var reviews = ReviewQueue()
+    /// The budget for opening and closing consumers. Saves have their own, so that busy consumers do not keep others
+    /// from reconnecting.
+    private var openBudget = WriteBudget()
+    private var saveBudget = WriteBudget()
     /// Pending writes. When a write is replicated, the consumer's holder must be notified.
     private var writes: [(holder: ConsumerAddress, sequence: UInt64)] = []
 
@@ -159,6 +166,9 @@ struct ConsumerDirectory {
     // MARK: Holders
 
     mutating func open(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ turn: inout Turn) {
+        guard chargeOpening(key, request, at: turn.now.monotonic) else {
+            return turn.send(.saved(request.address.id, .rateLimited), to: request.address)
+        }
         guard !mustRedirect(key, request, liveRecord(of: key)) else { return redirect(key, request, &turn) }
         if let rights = request.rights, claims[key]?.request?.rights?.exceeds(rights) == true {
             return turn.send(.saved(request.address.id, .unavailable(Self.contention)), to: request.address)
@@ -169,6 +179,32 @@ struct ConsumerDirectory {
         retryClaim(key, &turn)
     }
 
+    /// Charges a user for the record that opening a consumer will store. Returns false if the user must wait.
+    private mutating func chargeOpening(
+        _ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, at now: MonotonicTime
+    ) -> Bool {
+        // A client that already has a separate consumer is charged when it opens that one.
+        guard !key.isGroup, !mustRedirect(key, request, nil) else { return true }
+        let resumed = request.resumes ? liveRecord(of: key) : nil
+        let size =
+            (resumed?.snapshot.progress.count ?? 0) + (request.will?.draft.size ?? 0)
+            + (request.rights?.encoded.count ?? 0)
+        let debt = openBudget.debt(of: request.account, at: now)
+        if size > WriteBudget.freeBytes, debt > .zero { return false }
+        if resumed == nil, request.expiry > .zero, debt > Self.creationDebtLimit { return false }
+        openBudget.charge(size, to: request.account, at: now)
+        return true
+    }
+
+    /// Charges a user for a save. If the user is in debt, the consumer's next save must wait until the debt is paid.
+    private mutating func chargeSave(of holder: Holder, _ turn: inout Turn) {
+        let (record, now) = (holder.record, turn.now.monotonic)
+        guard record.size > WriteBudget.freeBytes, !record.key.isGroup else { return }
+        saveBudget.charge(record.size, to: record.account, at: now)
+        let debt = saveBudget.debt(of: record.account, at: now)
+        if debt > .zero { turn.send(.throttled(holder.address.id, until: now + debt), to: holder.address) }
+    }
+
     mutating func save(_ key: ConsumerKey, _ address: ConsumerAddress, _ snapshot: ConsumerSnapshot, _ turn: inout Turn)
     {
         guard var holder = holders[key], holder.address == address, !isSuperseded(holder) else { return }
@@ -177,6 +213,7 @@ struct ConsumerDirectory {
         do throws(Refusal) {
             writes.append((address, try store(&holder)))
             holders[key] = holder
+            chargeSave(of: holder, &turn)
         } catch {
             turn.send(.saved(address.id, error), to: address)
         }
@@ -196,6 +233,7 @@ struct ConsumerDirectory {
             if let expiry, record.expiry > .zero { record.expiry = expiry }
             if !keepsWill { record.will = nil }
             cleanUp(record, &turn)
+            if !key.isGroup { openBudget.charge(table[key]?.size ?? 0, to: record.account, at: turn.now.monotonic) }
         }
         if table[key] != nil { reviews.append(key, &turn) }
         proceed(key, &turn)
