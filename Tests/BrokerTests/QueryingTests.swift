@@ -158,4 +158,24 @@ struct QueryingTests {
         #expect(bench.lines(guest).last == "refused TABLE_NOT_FOUND: there is no topic \"orders\" that you may read")
         #expect(bench.queryCalls == ["cancel 0"])
     }
+
+    private static let staff = Principal(user: "bob", groups: ["staff"], roles: ["user"])
+    private static let admin = Principal(user: "bob", roles: ["admin"])
+    private static let guest = Principal(user: "bob", roles: ["user"])
+    private static let renewals: [(name: String, before: Principal, after: Principal, continues: Bool)] = [
+        ("rows", staff, guest, false), ("rows", admin, staff, false), ("$schedules", admin, guest, false),
+        ("rows", guest, Principal(user: "eve", roles: ["user"]), false), ("rows", staff, staff, true),
+        ("rows", guest, staff, true), ("rows", staff, admin, true), ("stream", admin, guest, true),
+    ]
+
+    @Test("ends a query if a new token may read fewer of its rows", arguments: renewals)
+    func renewal(name: String, before: Principal, after: Principal, continues: Bool) {
+        bench.create(name, kind: name == "rows" ? .table : .stream)
+        let client = bench.open(0, before)
+        bench.send(query("SELECT a FROM \"\(name)\""), from: client)
+        bench.send(.assume(after), from: client)
+        deliver(0, chunk(0))
+        #expect(bench.lines(client).last?.hasPrefix(continues ? "rows 0" : "refused QUERY_ERROR") == true)
+        #expect(bench.queryCalls == [continues ? "resume 0" : "cancel 0"])
+    }
 }

@@ -106,12 +106,16 @@ package struct RunningQuery {
     package let connection: ConnectionID
     package let reference: RequestReference
     package let topics: [TopicDefinition]
+    /// The principal whose rows the query reads; nil if it reads everything, because an admin has started it.
+    let viewer: Principal?
     /// Whether the query is paused until the connection has room.
     package fileprivate(set) var isPaused = false
     /// The number of chunks with rows sent so far.
     package fileprivate(set) var chunks = 0
 
-    package init(connection: ConnectionID, reference: RequestReference, topics: [TopicDefinition]) {
-        (self.connection, self.reference, self.topics) = (connection, reference, topics)
+    package init(
+        connection: ConnectionID, reference: RequestReference, topics: [TopicDefinition], viewer: Principal? = nil
+    ) {
+        (self.connection, self.reference, self.topics, self.viewer) = (connection, reference, topics, viewer)
     }
 }

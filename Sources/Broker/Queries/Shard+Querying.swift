@@ -27,9 +27,10 @@ extension Shard {
             let statement = try SQLStatement(query.sql)
             let topics = try readableTopics(of: statement, sessionIndex, &turn)
             let id = QueryID(rawValue: turn.nextNumber())
-            queries.register(RunningQuery(connection: connection, reference: reference, topics: topics), as: id)
             let principal = sessions[sessionIndex].principal
             let viewer = access.isAdmin(principal) ? nil : principal
+            queries.register(
+                RunningQuery(connection: connection, reference: reference, topics: topics, viewer: viewer), as: id)
             turn.emit(
                 .query(
                     id,
@@ -73,10 +74,9 @@ extension Shard {
         var turn = beginTurn(at: now, taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         guard let running = queries[id], let sessionIndex = sessions.index(of: running.connection) else { return }
-        // While the query ran, a topic may have been deleted, or the session may have lost the permission to read it.
-        if let gone = running.topics.first(where: { !isReadable($0, sessionIndex) }) {
+        if let refusal = refusal(ofContinuing: running, sessionIndex) {
             turn.emit(.cancelQuery(id))
-            sendLastReply(id, sessionIndex, &turn) { .refused(.tableUnknown(gone.name.text)) }
+            sendLastReply(id, sessionIndex, &turn) { .refused(refusal) }
             return
         }
         if chunk.end != nil {
@@ -84,6 +84,20 @@ extension Shard {
         }
         turn.answer(.rows(chunk), running.connection, running.reference)
         queries.answered(id, chunk: chunk.number, isCongested: sessions[sessionIndex].isCongested, &turn)
+    }
+
+    /// Returns the reason why a session may get no more results of a query; nil if it may. While the query ran, a topic
+    /// may have been deleted, or the session may have lost rights.
+    private func refusal(ofContinuing query: RunningQuery, _ sessionIndex: SessionIndex) -> Refusal? {
+        if let gone = query.topics.first(where: { !isReadable($0, sessionIndex) }) {
+            return .tableUnknown(gone.name.text)
+        }
+        let principal = sessions[sessionIndex].principal
+        let hidesMessages = query.topics.contains { $0.kind == .table || $0.name.text == ScheduleReport.topic }
+        guard hidesMessages, !access.isAdmin(principal) else { return nil }
+        // The query still selects rows with the rights of the token that started it.
+        if let viewer = query.viewer, principal.readsAllRows(of: viewer) { return nil }
+        return .queryWrong("your new token may not read everything that the query reads: run the query again")
     }
 
     /// Whether this generation of a topic still exists and the session may read it.
@@ -134,6 +148,14 @@ extension Shard {
             count += 1
         }
         turn.answer(.queriesCancelled(count), connection, reference)
+    }
+}
+
+extension Principal {
+    /// Whether every list of a row's readers that includes `other` also includes this principal.
+    fileprivate func readsAllRows(of other: Principal) -> Bool {
+        let hasName = other.isAnonymous || (user == other.user && isForeign == other.isForeign)
+        return hasName && (groups == other.groups || Set(groups).isSuperset(of: other.groups))
     }
 }
 
