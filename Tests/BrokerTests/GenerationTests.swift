@@ -117,4 +117,26 @@ struct TopicEndTests {
         #expect(bench.lines(client) == ["refused TABLE_NOT_FOUND: there is no topic \"t\" that you may read"])
         #expect(bench.queryCalls == ["cancel 0"])
     }
+
+    private static let writes: [Command] = [
+        .destroyTopic(topic("t")), .changeTopic(topic("t"), retention: nil, permission: .standard),
+        .publish(Command.Publish(topic: topic("t"), payload: Array("1".utf8))),
+    ]
+
+    @Test("gives its owner no rights on the next topic of that name", arguments: writes.indices)
+    func successor(write: Int) {
+        bench.create("t")
+        let alice = bench.open(0)
+        bench.ledger.beforeWrite = { [ledger = bench.ledger] in
+            _ = ledger.destroyTopic(topic("t"))
+            _ = ledger.createTopic(
+                TopicCreation(
+                    name: topic("t"), kind: .stream, durability: .disk, owner: "bob", groups: [],
+                    settings: TopicSettings(permission: .ownerOnly)))
+        }
+        bench.send(Self.writes[write], from: alice)
+        #expect(bench.lines(alice).last?.hasPrefix("refused") == true)
+        #expect(bench.ledger.registry.topic(topic("t"))?.settings.permission == .ownerOnly)
+        #expect(bench.ledger.head(topic("t")).isEmpty)
+    }
 }

@@ -15,8 +15,8 @@ final class TestLedger: Ledger {
     /// Why topics cannot be created; nil if they can.
     var creationTrouble: Refusal?
     var memberCount = 1
-    /// Runs just before a topic is changed or deleted, as another event loop could.
-    var beforeChange = {}
+    /// Runs once, just before the next publish, change or deletion. It stands for another loop that writes first.
+    var beforeWrite: (() -> Void)?
     var lowestWireVersion = WireVersions.spoken.highest
     private var taken = 0
     private var registryPositions: [Origin: UInt64] = [:]
@@ -47,8 +47,11 @@ final class TestLedger: Ledger {
     }
 
     func publish(_ drafts: [Draft]) -> [Result<Receipt, Refusal>] {
-        drafts.map { draft in
-            guard let topic = registry.topic(draft.topic) else { return .failure(.topicUnknown(draft.topic)) }
+        beforeWrite.take()?()
+        return drafts.map { draft in
+            guard let topic = registry.topic(draft.topic), topic.isOf(generation: draft.generation) else {
+                return .failure(.topicUnknown(draft.topic))
+            }
             let key = draft.repeatKey
             if let key, let receipt = known[key] {
                 return .success(
@@ -115,7 +118,7 @@ final class TestLedger: Ledger {
     func changeTopic(
         _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?
     ) -> Result<TopicWrite, Refusal> {
-        beforeChange()
+        beforeWrite.take()?()
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown(name)) }
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.changedConcurrently(name)) }
         var settings = topic.settings
@@ -126,7 +129,7 @@ final class TestLedger: Ledger {
     }
 
     func destroyTopic(_ name: TopicName, authorizedBy known: TopicDefinition?) -> Result<TopicWrite, Refusal> {
-        beforeChange()
+        beforeWrite.take()?()
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown(name)) }
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.changedConcurrently(name)) }
         return write(.destroyed(name, generation: topic.generation))

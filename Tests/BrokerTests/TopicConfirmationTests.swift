@@ -164,8 +164,7 @@ struct TopicConfirmationTests {
     func otherLoop(destroys: Bool) throws {
         left.send(create(sharedMask), from: alice)
         try exchange()
-        right.ledger.beforeChange = { [ledger = right.ledger, vault] in
-            ledger.beforeChange = {}
+        right.ledger.beforeWrite = { [ledger = right.ledger, vault] in
             _ = ledger.changeTopic(vault, retention: nil, permission: .ownerOnly)
         }
         right.send(destroys ? .destroyTopic(vault) : change(to: sharedMask), from: mallory)

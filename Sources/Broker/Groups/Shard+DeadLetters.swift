@@ -40,7 +40,7 @@ extension Shard {
             if letters.keepsDeadLetters(of: definition) { return name }
             // These dead letters are left over from a deleted topic with the same name. Older versions of Roost did not
             // delete dead letters together with their topic.
-            _ = ledger.destroyTopic(name)
+            _ = ledger.destroyTopic(name, authorizedBy: letters)
         }
         // Dead letters have the same retention as their topic, unless the configuration has a rule for them.
         let retention = access.rule(for: name)?.retention ?? definition.settings.retention

@@ -45,22 +45,23 @@ extension Shard {
     ) {
         var refusal = check(publish, sessionIndex, &turn)
         var (key, payload, row): (String?, [UInt8], RowDraft?) = (publish.key, publish.payload, nil)
-        if refusal == nil, let topic = topics.index(of: publish.topic), topics[topic].definition.kind == .table {
+        let definition = topics.index(of: publish.topic).map { topics[$0].definition }
+        if refusal == nil, let definition, definition.kind == .table {
             do throws(Refusal) {
-                let (message, draft) = try draftRow(publish, topics[topic].definition, sessions[sessionIndex].principal)
+                let (message, draft) = try draftRow(publish, definition, sessions[sessionIndex].principal)
                 (key, payload, row) = (message.key, message.payload, draft)
             } catch { refusal = error }
         }
         if refusal == nil, row != nil, rowDeletions.isFull(publish.topic) { refusal = .rateLimited }
         var level = publish.acknowledgement
-        if publish.acceptsMemoryTopic, level.waits, topics[publish.topic]?.definition.durability == .memory {
+        if publish.acceptsMemoryTopic, level.waits, definition?.durability == .memory {
             level = .accepted
         }
         var entry = PublishBatch.Entry(
             connection: sessions[sessionIndex].connection, reference: reference, topic: publish.topic,
             acknowledgement: level, refusal: refusal)
         guard refusal == nil else { return batch.entries.append(entry) }
-        let draft = Draft(
+        var draft = Draft(
             topic: publish.topic, event: publish.event, key: key,
             publisher: publish.publisher ?? sessions[sessionIndex].principal.user,
             source: publish.isFromDatabase ? "database" : sessions[sessionIndex].name, messageID: publish.messageID,
@@ -69,6 +70,7 @@ extension Shard {
             row: row,
             metadata: MessageMetadata(
                 contentType: publish.contentType, headers: publish.headers, excludedSession: publish.excludedSession))
+        draft.generation = definition?.generation
         entry.refusal = retain(draft)
         guard entry.refusal == nil else { return batch.entries.append(entry) }
         let waitsForRow = row != nil && (draft.endsRow || rowDeletions.isBlocking(publish.topic))

@@ -83,7 +83,9 @@ package struct Sequencer: Sendable {
     package mutating func publish(
         _ draft: Draft, at wall: WallTime, into batch: inout [Sequenced]
     ) -> Result<Receipt, SequencerRefusal> {
-        guard let topic = registry.topic(draft.topic) else { return .failure(.topicUnknown) }
+        guard let topic = registry.topic(draft.topic), topic.isOf(generation: draft.generation) else {
+            return .failure(.topicUnknown)
+        }
         let time = clock.next(at: wall)
         let key = draft.repeatKey
         // If the topic was deleted after the earlier message was published, the id can be used again.

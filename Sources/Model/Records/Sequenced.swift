@@ -91,6 +91,9 @@ package struct Draft: Sendable {
     package let needsOwnRecord: Bool
     /// Whether the publisher waits for the acknowledgement level `stored` or `replicated`.
     package let isAwaited: Bool
+    /// The generation of the topic for which the publisher's permission was checked; nil for any. The message is
+    /// refused if the topic now has another one.
+    package var generation: UInt32?
     /// The row data if the topic is a table; nil otherwise.
     package var row: RowDraft?
     /// The key by which duplicates are recognized; nil if the message has no id. It is computed in advance, so that the

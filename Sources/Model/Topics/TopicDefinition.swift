@@ -66,6 +66,9 @@ package final class TopicDefinition: Equatable, Sendable {
             && permission == other.permission
     }
 
+    /// Whether this is the generation that a writer expects. A writer that passes nil accepts every generation.
+    package func isOf(generation expected: UInt32?) -> Bool { expected ?? generation == generation }
+
     /// Whether this topic is the dead-letter topic of `source`.
     ///
     /// The name alone is not enough, because this topic may be left over from a deleted topic with the same name as

@@ -29,6 +29,17 @@ struct SequencerTests {
         return (sequencer, batch)
     }
 
+    @Test("refuses a message that was allowed for another generation of the topic")
+    func otherGeneration() throws {
+        var (sequencer, batch) = try sequencer()
+        var draft = draft()
+        draft.generation = 2
+        _ = sequencer.publish(draft, at: wall, into: &batch)
+        #expect(batch.count == 1)
+        draft.generation = 1
+        _ = try sequencer.publish(draft, at: wall, into: &batch).get()
+    }
+
     private func message(
         _ offset: UInt64, position: UInt64, seen: UInt64 = 0, id: String? = nil, generation: UInt32 = 1
     ) -> Record {
