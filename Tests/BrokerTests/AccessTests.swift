@@ -21,6 +21,16 @@ struct AccessPolicyTests {
         policy.refusal(of: action, on: topic(name), definition(name, mask), for: principal) == nil
     }
 
+    @Test("restricts delegated rights to the topics in the token's claim")
+    func narrowedDelegation() {
+        let claim = TopicNarrowing(read: [filter("news/#")], write: [], manage: [])
+        var principal = Principal(user: "ann", roles: [], narrowing: claim)
+        principal.delegatedRights = [.read, .write, .create]
+        #expect(allows(.read, "news/a", principal))
+        #expect(!allows(.read, "diary", principal))
+        #expect(!allows(.write, "news/a", principal))
+    }
+
     @Test("does not take a user of another application for the Roost user with the same name")
     func namesake() throws {
         let personal = [Grant([.write], on: [], personal: [try #require(try PersonalFilter("rpc/{sub}"))])]

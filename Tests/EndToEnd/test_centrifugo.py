@@ -516,3 +516,14 @@ async def test_a_client_loses_nothing_when_its_node_is_killed_under_load(nodes, 
 def test_the_first_frame_may_have_64_kibibytes(nodes, raw, name):
     assert raw(nodes[0]).ask("connect", token=signed(name), data="x" * 65_000)["client"]
     assert raw(nodes[0]).ask("connect", token=signed(name), data="x" * 65_536) == 1009
+
+
+def test_the_topics_claim_of_a_roost_token_restricts_the_namespaces(tmp_path, raw):
+    without_keys = {"channel": {"without_namespace": {"allow_subscribe_for_client": True}}}
+    with Cluster(1, *flags(tmp_path, without_keys), *auth_flags(tmp_path), token=ADMIN) as cluster:
+        for topic in ("news", "payroll"):
+            assert cluster[0].call("POST", "/api/v1/topics", {"name": topic})[0] == 201
+        ann = raw(cluster[0])
+        ann.ask("connect", token=token("ann", topics={"read": ["news"]}))
+        assert isinstance(ann.ask("subscribe", channel="news"), dict)
+        assert ann.ask("subscribe", channel="payroll") == 103

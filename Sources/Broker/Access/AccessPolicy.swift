@@ -119,7 +119,9 @@ package struct AccessPolicy: Equatable, Sendable {
         of action: AccessAction, on name: TopicName, _ topic: TopicDefinition?, for principal: Principal
     ) -> Refusal? {
         if principal.hasGrant(to: action, name), topic?.allows(action, principal) ?? true { return nil }
-        if principal.delegatedRights.allows(action), !name.isSystem, topic?.allowsDelegated(action) ?? true {
+        if principal.delegatedRights.allows(action), !name.isSystem, isWithinClaim(action, name, principal),
+            topic?.allowsDelegated(action) ?? true
+        {
             return nil
         }
         return refusalByRoles(of: action, on: name, topic, for: principal)

@@ -39,7 +39,12 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
         let node = node.value
         let commonRoles = node.anonymousRole.map { [$0] } ?? []
         guard settings.usesRoles else {
-            var principal = Principal(user: user, roles: [AccessPolicy.centrifugo] + commonRoles)
+            // If the node's own keys verify the token, it is a Roost token, and its claim `topics` must restrict it.
+            var narrowing: TopicNarrowing?
+            if let claims, configuration.connectionTokens.keys.isEmpty {
+                narrowing = try TokenClaims(claims).narrowing()
+            }
+            var principal = Principal(user: user, roles: [AccessPolicy.centrifugo] + commonRoles, narrowing: narrowing)
             principal.delegatedRights = [.read, .write, .create]
             return principal
         }

@@ -74,7 +74,8 @@ struct TokenClaims {
         return texts.compactMap { $0 }
     }
 
-    private func narrowing() throws(Refusal) -> TopicNarrowing? {
+    /// The claim `topics`; nil if the token has none.
+    func narrowing() throws(Refusal) -> TopicNarrowing? {
         guard let topics = fields[5] else { return nil }
         do {
             let lists = try topics.fields(["read", "write", "manage", "consume"])
