@@ -206,6 +206,15 @@ def test_a_schedule_runs_with_the_current_permissions_of_its_creator(guarded, da
     assert status == 403, answer
 
 
+def test_a_restricted_token_cannot_act_through_the_schedule_of_another_user(guarded):
+    query = {"name": "q", "interval": 3_600_000, "query": {"sql": "SELECT 1"}}
+    ident = guarded.call("POST", "/api/v1/schedules", query, token("ann", roles=["user"]))[1]["data"]["id"]
+    restricted = token("operator", roles=["admin"], topics={"manage": ["$schedules"]})
+    publish = {"name": "p", "interval": 3_600_000, "publish": {"topic": "private", "message": 1}}
+    assert guarded.call("PUT", f"/api/v1/schedules/{ident}", publish, restricted)[0] == 403
+    assert guarded.call("DELETE", f"/api/v1/schedules/{ident}", token=restricted)[0] == 200
+
+
 def test_the_report_of_a_failed_query_quotes_no_data(guarded, dashboard):
     assert guarded.call("POST", "/api/v1/topics/private/messages", {"message": {"salary": "SECRET"}})[0] < 300
     board = dashboard(guarded, token("ann", roles=["user"]))
