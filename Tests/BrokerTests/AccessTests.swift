@@ -21,6 +21,12 @@ struct AccessPolicyTests {
         policy.refusal(of: action, on: topic(name), definition(name, mask), for: principal) == nil
     }
 
+    @Test("finds the source of dead letters if its name starts with a combining mark")
+    func deadLettersOfCombiningMark() {
+        #expect(topic("$dead/\u{301}a").deadLetterSource == topic("\u{301}a"))
+        #expect(allows(.read, "$dead/\u{301}a", Principal(user: "ann", roles: ["editor"])))
+    }
+
     @Test("restricts delegated rights to the topics in the token's claim")
     func narrowedDelegation() {
         let claim = TopicNarrowing(read: [filter("news/#")], write: [], manage: [])

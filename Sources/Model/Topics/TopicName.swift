@@ -36,10 +36,10 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
 
     /// For a dead-letter topic, the topic that its messages come from; nil for other topics.
     package var deadLetterSource: TopicName? {
-        guard text.hasPrefix(Self.deadLetterPrefix), text.utf8.count > Self.deadLetterPrefix.utf8.count else {
-            return nil
-        }
-        return TopicName(checked: String(text.dropFirst(Self.deadLetterPrefix.count)))
+        // Compare bytes, because the prefix's slash and a combining mark after it form a single `Character`.
+        let prefix = Self.deadLetterPrefix.utf8
+        guard text.utf8.starts(with: prefix), text.utf8.count > prefix.count else { return nil }
+        return TopicName(checked: String(decoding: text.utf8.dropFirst(prefix.count), as: UTF8.self))
     }
 
     /// The log of operators' actions. Only nodes write to it, and only users with the right to monitor can read it.
