@@ -5,7 +5,8 @@ import Testing
 @Suite("The cost of a user's consumers")
 struct ConsumerCostTests {
     private let bench = Bench.withConsumers()
-    private let (ann, bob) = (Principal(user: "ann", roles: ["user"]), Principal(user: "bob", roles: ["user"]))
+    private let ann = Principal(user: "ann", roles: ["user"])
+    private let bob = Principal(user: "bob", roles: ["user"])
 
     /// Filters with 9 levels. Each number gives another shape.
     private func deep(_ numbers: Range<Int>) -> [String] {

@@ -84,6 +84,7 @@ struct ConsumerRightsTests {
     @Test("is still protected after a restart")
     func restart() {
         bench.close(holder(full, of: "a/1"))
+        bench.ledger.home = Origin(node: bench.ledger.home.node, epoch: Epoch(rawValue: 2 << 16))
         let restarted = Bench(ledger: bench.ledger)
         restarted.run { $0.startQueueGroups(at: restarted.now, into: &$1) }
         #expect(restarted.lines(restarted.openConsumer(0, as: token(reading: "b/1"))) == ["created"])

@@ -5,8 +5,9 @@ import Testing
 @Suite("A shard whose clients join or leave thousands of channels")
 struct PacedAnnouncementTests {
     private let bench = Bench()
-    /// How many announcements of one kind are made at once, and then in each batch.
-    private let (burst, batch) = (2_000, 500)
+    /// How many announcements of one kind are made at once. The rest follows in batches.
+    private let burst = 2_000
+    private let batch = 500
     private let interval = Duration.milliseconds(25)
 
     private func names(_ prefix: String, _ count: Int) -> [TopicFilter] {
@@ -83,7 +84,7 @@ struct PacedAnnouncementTests {
         let member = PresenceEntry(user: "bob", since: bench.now.wall)
         bench.tellPresence([.set(PresenceKey(.member, in: topic("room"), connection: "b"), member)])
         #expect(bench.lines(observer).count == 1)
-        for expected in [channels.prefix(10), channels.suffix(10), []] {
+        for expected in [channels[..<10], channels[10...], channels[..<0]] {
             bench.wait(interval)
             for client in clients { #expect(bench.lines(client) == expected.map { "count \($0) 30" }) }
         }

@@ -5,7 +5,7 @@ import Model
 ///
 /// The log can lag behind the sequencer (`appended`), lose messages (`expire`) and receive records from peers.
 final class TestLedger: Ledger {
-    let home: Origin
+    var home: Origin
     private(set) var registry = Registry()
     /// All records that were ever sequenced. Local sequence numbers start at 1.
     private(set) var records: [Sequenced] = []

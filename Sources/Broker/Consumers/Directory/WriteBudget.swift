@@ -2,8 +2,8 @@ import Model
 
 /// Limits the rate at which each user makes this node store large consumer records.
 ///
-/// A tiny request can make every node store a whole record. So each user has a token bucket of bytes. A write is charged
-/// even if the bucket is empty. The user is then in *debt*, and the caller slows the user down.
+/// A tiny request can make every node store a whole record. So each user has a token bucket of bytes. A write is
+/// charged even if the bucket is empty. The user is then in *debt*, and the caller slows the user down.
 struct WriteBudget {
     /// This many bytes of each record are free, so ordinary consumers are never slowed down.
     static let freeBytes = 4_096
