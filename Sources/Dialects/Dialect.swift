@@ -111,7 +111,7 @@ extension Dialect {
     package func steps(forBinary bytes: [UInt8]) -> [DialectStep]? { nil }
 
     package func parts(of notice: Notice) -> EventParts? {
-        guard case .event(let item) = notice, encoding != .none else { return nil }
+        guard case .event(let item) = notice, encoding != EventEncoding.none else { return nil }
         return EventParts(item, body: encoding)
     }
 
