@@ -16,8 +16,11 @@ struct ConsumerReader {
     private struct Backlog {
         /// The consumer has read everything up to this local sequence number.
         var after: UInt64
-        /// Whether this reader is registered with the topic's catch-up buffer.
-        var isBuffered = false
+        /// The generation of the topic with whose catch-up buffer this reader is registered; nil for none. The backlog
+        /// of a removed subscription can outlive its topic.
+        var bufferedGeneration: UInt32?
+
+        func isBuffered(in topic: TopicState) -> Bool { bufferedGeneration == topic.definition.generation }
     }
 
     /// Whether the reader keeps a cursor for every topic. A consumer that is not stored needs cursors only for the
@@ -109,7 +112,7 @@ struct ConsumerReader {
         let (backlog, cursor) = (backlogs[name]!, cursors[name] ?? Cursor())
         var rest: [Sequenced] = []
         if backlog.after < topics[topic].lastSequence, !topics[topic].isCovered(by: cursor) {
-            guard backlog.isBuffered, let recent = topics[topic].recent.after(backlog.after),
+            guard backlog.isBuffered(in: topics[topic]), let recent = topics[topic].recent.after(backlog.after),
                 recent.count <= ConsumerLimits.readAhead
             else { return nil }
             rest = recent.filter { item in
@@ -125,8 +128,8 @@ struct ConsumerReader {
     /// Returns the read mode for the next page of a topic's backlog.
     mutating func nextPage(of topic: TopicIndex, _ topics: inout Topics) -> TopicRead.Mode {
         let name = topics[topic].name
-        if !backlogs[name]!.isBuffered { topics.addReader(of: topic) }
-        backlogs[name]!.isBuffered = true
+        if !backlogs[name]!.isBuffered(in: topics[topic]) { topics.addReader(of: topic) }
+        backlogs[name]!.bufferedGeneration = topics[topic].definition.generation
         turns.remove(name)
         turns.append(name)
         return .following(
@@ -159,7 +162,7 @@ struct ConsumerReader {
     /// Returns to the live stream without reading the backlog.
     mutating func endBacklog(of name: TopicName, _ topics: inout Topics) {
         guard let backlog = backlogs.removeValue(forKey: name) else { return }
-        if backlog.isBuffered, let topic = topics.index(of: name) { topics.removeReader(of: topic) }
+        if let topic = topics.index(of: name), backlog.isBuffered(in: topics[topic]) { topics.removeReader(of: topic) }
         if case .backlog(name)? = running?.purpose { running = nil }
         turns.remove(name)
         parked.remove(name)
