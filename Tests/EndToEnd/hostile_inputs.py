@@ -46,6 +46,8 @@ FILTERS = [
 ODD_NAMES = [
     "x" * 255, "x" * 256, "/" * 255, "a//b", "/", "$groups", "$schedules", "$dead/hostile/0", "漢" * 85, "a,b",
 ]  # fmt: skip
+# The node rewrites statements, so it must split them into the same tokens as SQLite.
+SQL_SEPARATORS = ["", " \0 ", "\v", " \ufeff", "/**/", "/*", "--\n", "--", " _meta.*", ".", "'", '"', "`", "[", " $a(", ";"]
 SQL_VALUES = [
     "0", "-1", "1", "100", "1000000", "100000000", "1000000000", "2147483648", "9223372036854775807", "1e300", "9e999",
     "NULL", "'%'", "'%a%a%a%a%a%a%b'", "'*a*a*a*a*b'", "'%1000000000d'", "'%.1000000000f'", "x'00'", "n", "_value",
@@ -218,7 +220,17 @@ class Inputs:
     # MARK: SQL
 
     def sql(self):
-        """A SQL statement. Some are not allowed."""
+        """A SQL statement. Some are not allowed, and some have unusual characters between their tokens."""
+        statement = self.statement()
+        if self.often(0.7):
+            return statement
+        words = statement.split(" ")
+        for _ in range(self.chance.choice([1, 1, 2, 5])):
+            index = self.chance.randrange(len(words))
+            words[index : index + 2] = [self.chance.choice(SQL_SEPARATORS).join(words[index : index + 2])]
+        return " ".join(words)
+
+    def statement(self):
         table = '"' + self.topic().replace('"', "") + '"'
         column = self.chance.choice(["n", "text", "_value", "_key", "_timestamp", "_offset", "a.b.c", "rowid", "*"])
         rest = f"ORDER BY {self.expression(1)} LIMIT {self.number()}"
@@ -230,6 +242,8 @@ class Inputs:
             f"{endless} SELECT i FROM r", f"SELECT {column}, count(*) OVER (PARTITION BY n) FROM {table}",
             f"SELECT {'(' * 500}1{')' * 500}", "SELECT 1" + ",1" * self.chance.choice([1_999, 2_001]),
             f"SELECT * FROM {table} WHERE _timestamp > '{self.time()}'", f"DELETE FROM {table}",
+            f"SELECT {', '.join(self.many(lambda: self.expression(0), 1, 6))} FROM {table}",
+            f"SELECT _meta.* , {column} FROM {table}",
             "SELECT 1" + " UNION SELECT 1" * 600, "PRAGMA table_info(x)", "SELECT 1; SELECT 2", self.text,
         )  # fmt: skip
 

@@ -167,6 +167,14 @@ def conversation(node, request, **options):
         return [json.loads(message) for message in connection]
 
 
+def test_statements_with_unusual_tokens_do_not_stop_the_node(node):
+    publish(node, "unusual.tokens", [{"x": 1}])
+    assert ask(node, "SELECT 1 FROM _meta.*unusual.tokens")[0] == 400
+    refusal = conversation(node, {"sql": 'SELECT 1,-1,0,\'x\',0,0 \0 FROM "unusual.tokens"'})
+    assert [each["type"] for each in refusal] == ["ERROR"]
+    assert ask(node, "SELECT 1")[1] == [[1]]
+
+
 def test_the_program_of_lenses_document_runs_unchanged(guarded, tmp_path):
     document = (os.path.dirname(__file__) + "/fixtures/lenses-websocket-spec.md")
     program = re.search(r"```python\n(.*?)```", open(document).read(), re.DOTALL).group(1)
