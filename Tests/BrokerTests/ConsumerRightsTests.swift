@@ -81,6 +81,18 @@ struct ConsumerRightsTests {
         #expect(bench.lines(owner).isEmpty)
     }
 
+    @Test("does not lock a client out of its separate consumer after a login with more rights")
+    func renewedWhileSeparate() {
+        bench.close(holder(full, of: "a/1"))
+        let client = holder(token(reading: "b/1"), of: "b/1")
+        bench.send(.authenticate(token: "full"), from: client)
+        let reference = bench.verifications.removeFirst().reference
+        bench.run { $0.verified(client, reference, .success(full), at: bench.now, into: &$1) }
+        #expect(bench.consume(["a/1"], from: client))
+        bench.close(client)
+        #expect(bench.lines(bench.openConsumer(1, as: token(reading: "b/1"))) == ["resumed"])
+    }
+
     @Test("is still protected after a restart")
     func restart() {
         bench.close(holder(full, of: "a/1"))

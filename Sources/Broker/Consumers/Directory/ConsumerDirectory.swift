@@ -127,8 +127,11 @@ struct ConsumerDirectory {
 
     /// Notes that a holder has gained rights. If it has lost any, the consumer keeps the rights that it had, because
     /// its subscriptions may need them.
+    ///
+    /// A separate consumer keeps its rights too. Only clients with exactly these rights can reach it, so more rights
+    /// would lock all of them out.
     mutating func rightsChanged(_ key: ConsumerKey, _ address: ConsumerAddress, to rights: ConsumerRights) {
-        guard let holder = holders[key], holder.address == address,
+        guard let holder = holders[key], holder.address == address, rights.separateKey(for: key) != nil,
             holder.record.rights.map(rights.includes) == true
         else { return }
         holders[key]!.record.rights = rights
