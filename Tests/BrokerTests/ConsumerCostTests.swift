@@ -67,6 +67,10 @@ struct ConsumerCostTests {
         // Each round stores 60 KiB more than is free, twice. So 16 MiB last for 137 rounds.
         #expect((130...140).contains((0..<150).count { _ in reopen("large", as: ann) }))
         #expect(reopen("small", as: ann) && reopen("large", as: bob))
+        // A consumer that stores nothing is free, even if its token is large.
+        let groups = (0..<50).map { "\($0)" + String(repeating: "g", count: 100) }
+        let member = Principal(user: "ann", groups: groups, roles: ["user"])
+        #expect(bench.lines(bench.openConsumer(1, as: member, name: "unstored", expiry: .zero)) == ["created"])
         bench.wait(.milliseconds(100))
         #expect(reopen("large", as: ann))
     }

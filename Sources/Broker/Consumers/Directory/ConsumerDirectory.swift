@@ -186,6 +186,7 @@ struct ConsumerDirectory {
     private mutating func chargeOpening(
         _ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, at now: MonotonicTime
     ) -> Bool {
+        guard request.expiry > .zero || request.will != nil else { return true }
         // A client that already has a separate consumer is charged when it opens that one.
         guard !key.isGroup, !mustRedirect(key, request, nil) else { return true }
         let resumed = request.resumes ? liveRecord(of: key) : nil
