@@ -109,6 +109,6 @@ enum ConsumerDeadline: Hashable, CaseIterable {
     case ackTimeout
     /// A group that was full may have room now.
     case rejoin
-    /// A group tries the postponed topics again that too many different members may consume.
+    /// A group retries the postponed topics that wait for more classes of members than it tracks.
     case poll
 }

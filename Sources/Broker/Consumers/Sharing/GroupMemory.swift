@@ -13,7 +13,8 @@ struct GroupMemory {
 
     /// The approximate size of the position in one topic, in bytes.
     static let positionBytes = 256
-    /// A group may always use this fraction of the limit on positions. A user cannot have more groups than this.
+    /// A group may always use the limit on positions divided by this number. The number is above
+    /// ``ConsumerLimits/groupsPerUser``, so a user's small groups together stay below the limit.
     private static let smallGroupDivisor = 256
 
     /// `user` is nil if no limit applies to the dispatcher.
