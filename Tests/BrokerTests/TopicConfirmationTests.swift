@@ -136,6 +136,7 @@ struct TopicConfirmationTests {
         left.send(create(.ownerOnly), from: alice)
         left.turn()
         let probe = try #require(left.peerMessages.last?.peerMessage)
+        if !isUnreachable { left.ledger.lowestWireVersion = WireVersions.topicConfirmations - 1 }
         let peers = LivingPeers(runs: [right.ledger.home], unreachable: [right.ledger.home.node])
         left.run {
             if isUnreachable {
@@ -146,6 +147,20 @@ struct TopicConfirmationTests {
         }
         left.wait(.milliseconds(5))
         left.durable()
+        #expect(replies(left) == ["created vault"])
+    }
+
+    @Test("repeat a probe that did not fit into the queue to the peer")
+    func fullQueue() throws {
+        left.send(create(.ownerOnly), from: alice)
+        left.turn()
+        let probe = try #require(left.peerMessages.last?.peerMessage)
+        left.peerMessages = []
+        left.run { $0.lost(probe, at: left.now, into: &$1) }
+        left.wait(.milliseconds(5))
+        left.durable()
+        #expect(replies(left) == [])
+        try exchange()
         #expect(replies(left) == ["created vault"])
     }
 

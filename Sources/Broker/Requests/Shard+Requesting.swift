@@ -113,7 +113,8 @@ extension Shard {
         case .consumer(let message): lost(message, &turn)
         case .directory: break
         case .work(let work): groups.declined(work.id, by: work.session, &topics, &turn)
-        case .registryProbe(let probe): topics.confirmations.lost(probe, &turn)
+        case .registryProbe(let probe):
+            topics.confirmations.lost(probe, lowestWireVersion: ledger.lowestWireVersion, &turn)
         case .webhooksDone, .registryProgress: break
         case .reply(let id, _, _, let session): requests.replyLost(id, from: session, sessions, &turn)
         case .deliveryAcknowledged(let id, let session): groups.resendAcknowledgement(id, from: session, &turn)

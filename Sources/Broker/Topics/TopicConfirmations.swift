@@ -70,9 +70,12 @@ struct TopicConfirmations {
         if self.round?.unconfirmed.values.contains(nil) == false { turn.schedule(.topicConfirmations, at: .zero) }
     }
 
-    /// Stops waiting for a peer that cannot get the probe, for example because its build is too old.
-    mutating func lost(_ probe: RegistryProbe, _ turn: inout Turn) {
-        guard let round, probe.id == round.id else { return }
+    /// Stops waiting for a peer whose build may be too old for the probe.
+    ///
+    /// A probe is also lost if the queue to the peer is full. Any client can fill that queue, so the round goes on if
+    /// all nodes can read probes.
+    mutating func lost(_ probe: RegistryProbe, lowestWireVersion: UInt8, _ turn: inout Turn) {
+        guard let round, probe.id == round.id, lowestWireVersion < WireVersions.topicConfirmations else { return }
         self.round?.unconfirmed[probe.peer] = nil
         turn.schedule(.topicConfirmations, at: .zero)
     }
