@@ -87,7 +87,18 @@ struct TopicConfirmationTests {
         right.send(create(.standard), from: mallory)
         right.send(destroys ? .destroyTopic(vault) : change(to: sharedMask), from: mallory)
         try exchange()
-        #expect(replies(left) == [conflict])
+        #expect(replies(left) == [destroys ? conflict : Words.of(Reply.refused(.topicExists(vault)))])
+    }
+
+    @Test("refuse a creation that has lost, even if the client has changed the winner's topic since")
+    func changeOfWinner() throws {
+        for _ in 0..<2 { left.wait(.seconds(1)) }
+        right.send(create(sharedMask), from: mallory)
+        left.send(create(.ownerOnly), from: alice)
+        left.ledger.replicate(from: right.ledger)
+        left.send(.changeTopic(vault, retention: Retention(messages: 1), permission: nil), from: alice)
+        try exchange()
+        #expect(replies(left) == [Words.of(Reply.refused(.topicExists(vault))), "changed vault"])
     }
 
     @Test("refuse a revocation that a concurrent change has undone, and confirm its repetition")

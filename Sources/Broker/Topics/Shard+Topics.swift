@@ -356,7 +356,9 @@ extension Shard {
             if topics.confirmations.isEmpty, peers.reachable.isEmpty {
                 acknowledge(pending, &turn)
             } else {
-                topics.confirmations.append(pending, &turn)
+                // This loop has not applied the write yet.
+                let replaced = topics[write.definition.name]?.definition
+                topics.confirmations.append(pending, replacing: replaced, &turn)
             }
         }
         // Process the records in the mailbox even after a failure. The failure may be caused by a topic change that

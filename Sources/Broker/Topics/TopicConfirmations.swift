@@ -15,6 +15,8 @@ struct TopicConfirmations {
     private var waiting: [Write] = []
     /// The last unanswered write of each connection to each topic. A connection may override its own writes.
     private var latest: [Key: Write] = [:]
+    /// For keys of `latest`: the sequence number up to which another client has overridden the connection's writes.
+    private var overriddenThrough: [Key: UInt64] = [:]
     /// The peers that did not confirm a round in time, and until when rounds do not wait for them.
     private var lagging: [NodeID: MonotonicTime] = [:]
 
@@ -33,6 +35,13 @@ struct TopicConfirmations {
         let reference: RequestReference
 
         fileprivate var key: Key { Key(connection: connection, topic: topic.definition.name) }
+
+        /// Whether the topic is as this write has left it. A deletion cannot be overridden.
+        fileprivate func isInEffect(in actual: TopicDefinition?) -> Bool {
+            if case .topicDestroyed = reply { return true }
+            guard let actual else { return false }
+            return actual.isCreated(like: topic.definition) && actual.settings == topic.definition.settings
+        }
     }
 
     fileprivate struct Key: Hashable {
@@ -55,7 +64,12 @@ struct TopicConfirmations {
     var isEmpty: Bool { latest.isEmpty }
 
     /// Adds a write. It is confirmed by the next round that begins.
-    mutating func append(_ write: Write, _ turn: inout Turn) {
+    ///
+    /// - Parameter replaced: the topic's definition before the write; nil if the topic did not exist.
+    mutating func append(_ write: Write, replacing replaced: TopicDefinition?, _ turn: inout Turn) {
+        if let previous = latest[write.key], !previous.isInEffect(in: replaced) {
+            overriddenThrough[write.key] = previous.topic.sequence
+        }
         if round == nil { turn.schedule(.topicConfirmations, at: .zero) }
         waiting.append(write)
         latest[write.key] = write
@@ -107,17 +121,17 @@ struct TopicConfirmations {
     /// - Parameter actual: the topic's current definition; nil if the topic does not exist.
     mutating func complete(_ write: Write, actual: TopicDefinition?) -> Refusal? {
         let last = latest[write.key] ?? write
-        if last.topic.sequence == write.topic.sequence { latest[write.key] = nil }
-        if case .topicDestroyed = write.reply { return nil }
-        if case .topicDestroyed = last.reply { return nil }
-        let expected = last.topic.definition
-        guard let actual, actual.isCreated(like: expected), actual.settings == expected.settings else {
-            if case .topicCreated = write.reply, let actual, actual.stamp != expected.stamp {
-                return .topicExists(expected.name)
-            }
-            return .changedConcurrently(expected.name)
+        let isOverridden = overriddenThrough[write.key].map { write.topic.sequence <= $0 } ?? false
+        if last.topic.sequence == write.topic.sequence {
+            latest[write.key] = nil
+            overriddenThrough[write.key] = nil
         }
-        return nil
+        if case .topicDestroyed = write.reply { return nil }
+        guard isOverridden || !last.isInEffect(in: actual) else { return nil }
+        let name = write.topic.definition.name
+        // A retry would get `topicExists` too, and clients that create a topic unless it exists expect that code.
+        if case .topicCreated = write.reply, actual != nil { return .topicExists(name) }
+        return .changedConcurrently(name)
     }
 
     private mutating func beginRound(on loop: Int, _ peers: Peers, _ ledger: any Ledger, _ turn: inout Turn) -> Round {
@@ -134,8 +148,6 @@ struct TopicConfirmations {
 }
 
 extension TopicDefinition {
-    fileprivate var stamp: Stamp { Stamp(time: created, origin: creator) }
-
     /// Whether both topics have the same fixed properties. If two nodes create equal topics, both requests succeed.
     fileprivate func isCreated(like other: TopicDefinition) -> Bool {
         kind == other.kind && durability == other.durability && owner == other.owner && groups == other.groups
