@@ -68,8 +68,9 @@ struct ConsumerCostTests {
         #expect((130...140).contains((0..<150).count { _ in reopen("large", as: ann) }))
         #expect(reopen("small", as: ann) && reopen("large", as: bob))
         // A consumer that stores nothing is free, even if its token is large.
-        let groups = (0..<50).map { "\($0)" + String(repeating: "g", count: 100) }
-        let member = Principal(user: "ann", groups: groups, roles: ["user"])
+        let filters = (0..<50).map { filter("\($0)" + String(repeating: "t", count: 100)) }
+        let member = Principal(
+            user: "ann", roles: ["user"], narrowing: TopicNarrowing(read: filters, write: [], manage: []))
         #expect(bench.lines(bench.openConsumer(1, as: member, name: "unstored", expiry: .zero)) == ["created"])
         bench.wait(.milliseconds(100))
         #expect(reopen("large", as: ann))

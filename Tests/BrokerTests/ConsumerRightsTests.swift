@@ -36,8 +36,14 @@ struct ConsumerRightsTests {
     func discarding(text: String) {
         bench.close(holder(full, of: text))
         bench.publish("a/1", "7")
-        let weaker = [token(reading: "b/#"), Principal(user: "ann", roles: [])]
-        for principal in weaker { bench.close(bench.openConsumer(1, as: principal, resumes: false, expiry: .zero)) }
+        bench.close(bench.openConsumer(1, as: token(reading: "b/#"), resumes: false, expiry: .zero))
+        #expect(bench.lines(bench.openConsumer(0, as: full)) == ["resumed", "#1 7"])
+    }
+
+    @Test("keeps its messages when the user loses a role and a group")
+    func otherRoles() {
+        bench.close(holder(Principal(user: "ann", groups: ["staff"], roles: ["user", "support"]), of: "#"))
+        bench.publish("a/1", "7")
         #expect(bench.lines(bench.openConsumer(0, as: full)) == ["resumed", "#1 7"])
     }
 

@@ -139,7 +139,7 @@ package final class Shard {
         memberships = GroupMemberships(settings: settings, location: location)
         directory =
             location.loop == ConsumerDirectory.loop
-            ? ConsumerDirectory(settings: settings, access: access, ledger: ledger) : nil
+            ? ConsumerDirectory(settings: settings, ledger: ledger) : nil
         topicWork = TopicWork(topicsPerTurn: settings.topicsPerTurn)
         agenda = Agenda(after: Self.firstNumber(at: location))
         acknowledgements = PendingAcknowledgements(
@@ -208,7 +208,6 @@ package final class Shard {
         var turn = beginTurn(taking: &effects)
         defer { endTurn(&turn, into: &effects) }
         access = policy
-        directory?.setAccess(policy)
         wakeDispatchers(&turn)
         for sessionIndex in sessions.indexes { checkAccess(sessionIndex, &turn) }
     }

@@ -28,7 +28,6 @@ struct ConsumerDirectory {
 
     private let settings: ShardSettings
     private let ledger: any Ledger
-    private var access: AccessPolicy
     private var table: ConsumerTable
     private var loader: ConsumerTableLoader
     private var peers = Peers()
@@ -54,9 +53,8 @@ struct ConsumerDirectory {
         var record: ConsumerRecord
     }
 
-    init(settings: ShardSettings, access: AccessPolicy, ledger: any Ledger) {
+    init(settings: ShardSettings, ledger: any Ledger) {
         self.settings = settings
-        self.access = access
         self.ledger = ledger
         table = ConsumerTable(settings: settings, ledger: ledger)
         loader = ConsumerTableLoader(settings: settings)
@@ -123,8 +121,6 @@ struct ConsumerDirectory {
 
     // MARK: Rights
 
-    mutating func setAccess(_ policy: AccessPolicy) { access = policy }
-
     /// Notes that a holder has gained rights. If it has lost any, the consumer keeps the rights that it had, because
     /// its subscriptions may need them.
     ///
@@ -148,7 +144,7 @@ struct ConsumerDirectory {
     {
         guard let rights = request.rights else { return false }
         if let separate = rights.separateKey(for: key), liveRecord(of: separate) != nil { return true }
-        return record.map { !rights.allowsOpening($0, under: access) } ?? false
+        return record.map { !rights.allowsOpening($0) } ?? false
     }
 
     private func redirect(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ turn: inout Turn) {
@@ -278,7 +274,7 @@ struct ConsumerDirectory {
 
     /// Handles another node's request for the record of a consumer.
     mutating func inquired(_ key: ConsumerKey, _ inquiry: ConsumerMessage.Inquiry, _ turn: inout Turn) {
-        if let rights = inquiry.rights, let holder = holders[key], !rights.allowsOpening(holder.record, under: access) {
+        if let rights = inquiry.rights, let holder = holders[key], !rights.allowsOpening(holder.record) {
             return turn.send(.denied(key, number: inquiry.number), toDirectoryOf: inquiry.origin)
         }
         // The other node may want to clean up a consumer that a live node still manages. This can happen if the other
