@@ -55,6 +55,21 @@ struct ManyTopicsTests {
         #expect(bench.ledger.mostHeads <= Self.perTurn && bench.mostChangesOfLists <= Self.perTurn)
     }
 
+    @Test("finds the topics of a wildcard whose combining marks are not in the normal order")
+    func unorderedMarks() {
+        let mark = "\u{345}"
+        let marks = String(repeating: mark, count: 3)
+        for number in 1...3 {
+            bench.create("x\u{301}\(marks)/\(number)")
+            // The bytes of the filter start with this name, but the filter does not match it.
+            bench.create("x" + String(repeating: mark, count: number))
+        }
+        bench.create("z")
+        bench.deliver()
+        begin(.follow("x\(marks)\u{301}/#"), turns: 20)
+        #expect(bench.lists.values.filter { $0 == [client] }.count == 3)
+    }
+
     @Test("says nothing of a topic before the reply, and leaves out nothing after the place that it names")
     func exact() {
         begin(.follow("a/#"), turns: 2)

@@ -20,6 +20,15 @@ struct TopicNameTests {
         #expect(try TopicName(longest.text + "x").deadLetters == nil)
     }
 
+    @Test("sorts by its normalized form, also if its bytes start with another name")
+    func order() throws {
+        // Normalization moves U+0301 in front of U+0345.
+        let names = try ["x", "x\u{345}\u{301}", "x\u{302}", "x\u{345}", "y"].map { try TopicName($0) }
+        for left in names.indices {
+            for right in names.indices { #expect((names[left] < names[right]) == (left < right)) }
+        }
+    }
+
     @Test("is the same key in every Unicode spelling, also when it comes from a filter")
     func spellings() throws {
         let texts = ["K/é", "\u{212A}/é", "K/e\u{301}"]

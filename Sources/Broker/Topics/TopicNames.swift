@@ -31,9 +31,9 @@ struct TopicNames {
 
     /// Calls `body` with each name from `first` on, in order, until it returns false.
     func forEach(from first: String = "", _ body: (TopicName) -> Bool) {
-        var piece = Self.position(in: pieces) { $0.last!.text < first }
+        var piece = Self.position(in: pieces) { $0.last!.text.precedes(first) }
         guard piece < pieces.count else { return }
-        var index = Self.position(in: pieces[piece]) { $0.text < first }
+        var index = Self.position(in: pieces[piece]) { $0.text.precedes(first) }
         while piece < pieces.count {
             for name in pieces[piece][index...] {
                 guard body(name) else { return }
@@ -75,8 +75,9 @@ struct TopicNames {
         let first = parent.map { $0.text + ".\u{10FFFF}" } ?? ""
         let end = parent.map { $0.text + "0" }  // "0" is what follows "/"
         var lookedAt = last
-        forEach(from: max(first, last?.text ?? "")) { name in
-            guard end.map({ name.text < $0 }) ?? true else { return false }
+        let previous = last?.text ?? ""
+        forEach(from: previous.precedes(first) ? first : previous) { name in
+            guard end.map({ name.text.precedes($0) }) ?? true else { return false }
             guard name != last else { return true }
             guard portion.count < limit else {
                 portion.last = lookedAt

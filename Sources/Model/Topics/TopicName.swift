@@ -62,7 +62,7 @@ package struct TopicName: Hashable, Comparable, Sendable, CustomStringConvertibl
 
     package func hash(into hasher: inout Hasher) { hasher.combine(textHash) }
 
-    package static func < (left: TopicName, right: TopicName) -> Bool { left.text < right.text }
+    package static func < (left: TopicName, right: TopicName) -> Bool { left.text.precedes(right.text) }
 }
 
 /// Why a topic name or a topic filter is invalid.
