@@ -74,8 +74,9 @@ def test_messages_that_inflate_over_several_turns_keep_their_order(node, topic):
 
 def test_all_spellings_of_a_name_are_one_topic(node):
     with live(node) as client:
-        with pytest.raises(Refused, match="normal form C"):
-            client.create("\u212aitchen/1")
+        for name in ("\u212aitchen/1", "\uac00\u11a8", "w\u1dcd\u0897"):
+            with pytest.raises(Refused, match="normal form C"):
+                client.create(name)
         client.create("Kitchen/1")
         client.subscribe("\u212aitchen/#")
         for name in ("Kitchen/1", "\u212aitchen/1"):

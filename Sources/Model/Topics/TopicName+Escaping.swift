@@ -81,7 +81,7 @@ extension TopicName {
 
     /// Appends an escaped level. Stops early when `escaped` is too long for a topic name.
     private static func escape(level: ArraySlice<UInt8>, into escaped: inout [UInt8]) {
-        let escapesNonASCII = level.contains { $0 >= 0x80 } && !isComposed(level)
+        let escapesNonASCII = level.contains { $0 >= 0x80 } && !String(decoding: level, as: UTF8.self).isComposed
         var isEscaped = false
         for index in level.indices where escaped.count <= maximumLength {
             let (byte, rest) = (level[index], level[(index + 1)...])
@@ -102,13 +102,5 @@ extension TopicName {
                 escaped.append(byte)
             }
         }
-    }
-
-    /// Whether text is in Unicode Normalization Form C.
-    private static func isComposed(_ text: ArraySlice<UInt8>) -> Bool {
-        var composed: [UInt8] = []
-        composed.reserveCapacity(text.count)
-        String(decoding: text, as: UTF8.self)._withNFCCodeUnits { composed.append($0) }
-        return composed[...] == text
     }
 }

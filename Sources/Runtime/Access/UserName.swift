@@ -1,4 +1,4 @@
-import Foundation
+import Model
 
 /// Checks the names of users and groups in tokens.
 package enum UserName {
@@ -15,7 +15,5 @@ package enum UserName {
     /// Unicode can encode the same text in several ways. For example, the K in "Kim" can also be the kelvin sign
     /// (U+212A). Swift considers the two spellings equal, but an identity provider may treat them as different users.
     /// Only one spelling is accepted, so that nobody can get the rights of another user.
-    static func isComposed(_ name: String) -> Bool {
-        name.utf8.allSatisfy { $0 < 0x80 } || name.precomposedStringWithCanonicalMapping.utf8.elementsEqual(name.utf8)
-    }
+    static func isComposed(_ name: String) -> Bool { name.isComposed }
 }

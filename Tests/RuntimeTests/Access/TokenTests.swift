@@ -37,7 +37,7 @@ struct TokenTests {
 
     @Test(
         "refuses reserved names and confusable spellings",
-        arguments: ["$schedule", "\u{212A}im", "Jose\u{301}"])
+        arguments: ["$schedule", "\u{212A}im", "Jose\u{301}", "\u{AC00}\u{11A8}"])
     func names(_ name: String) async {
         let verifier = verifier()
         #expect(refusal(verifier.verify(token(head, #"{"sub":"\#(name)"}"#), at: now)) != nil)
