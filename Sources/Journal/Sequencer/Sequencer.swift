@@ -186,7 +186,7 @@ package struct Sequencer: Sendable {
         let settings = TopicSettings(
             retention: retention ?? topic.settings.retention, permission: permission ?? topic.settings.permission)
         return write(
-            .changed(name, generation: topic.generation, revision: entry.revision + 1, settings: settings),
+            .changed(topic.name, generation: topic.generation, revision: entry.revision + 1, settings: settings),
             at: wall, into: &batch)
     }
 
@@ -198,7 +198,9 @@ package struct Sequencer: Sendable {
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown) }
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
-        return write(.destroyed(name, generation: topic.generation), at: wall, into: &batch).map { _ in topic }
+        // Use the stored spelling of the name. Another Unicode spelling has another fingerprint, so a purged registry
+        // would not find the deleted generation again.
+        return write(.destroyed(topic.name, generation: topic.generation), at: wall, into: &batch).map { _ in topic }
     }
 
     /// Sequences the record that announces this node as a cluster member. It must be the first record that the node

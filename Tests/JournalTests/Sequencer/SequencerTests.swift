@@ -29,6 +29,23 @@ struct SequencerTests {
         return (sequencer, batch)
     }
 
+    @Test("does not reuse a generation that was deleted under another spelling after a purge")
+    func otherSpelling() throws {
+        var (sequencer, batch) = try sequencer()
+        sequencer.purge(at: wall, into: &batch)
+        let (composed, decomposed) = (try TopicName("caf\u{E9}"), try TopicName("cafe\u{301}"))
+        var generations: [UInt32] = []
+        for _ in 0..<2 {
+            let created = try sequencer.create(
+                composed, kind: .stream, durability: .disk, owner: "", groups: [], settings: TopicSettings(), at: wall,
+                into: &batch
+            ).get()
+            generations.append(created.generation)
+            _ = try sequencer.destroy(decomposed, at: wall, into: &batch).get()
+        }
+        #expect(generations == [1, 2])
+    }
+
     @Test("refuses a message that was allowed for another generation of the topic")
     func otherGeneration() throws {
         var (sequencer, batch) = try sequencer()
