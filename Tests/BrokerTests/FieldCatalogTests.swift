@@ -97,5 +97,6 @@ struct FieldCatalogTests {
         #expect(FieldPath(reading: "kind.list[1]").value(in: message)?.integer == 2)
         #expect(FieldPath(reading: "kind.LIST.0").value(in: message)?.integer == 1)
         #expect(FieldPath(reading: "a.b[1].c").name == "a.b[1].c")
+        #expect(FieldPath(reading: "a.\u{301}b[1]").steps == [.likeMember("a"), .likeMember("\u{301}b"), .element(1)])
     }
 }

@@ -118,6 +118,18 @@ def test_deep_recursion_in_sqlite_does_not_crash_the_node(guarded):
     assert count(guarded, "alice")[0] == 200
 
 
+def test_long_runs_of_combining_marks_and_flags_do_not_hang_a_query(guarded):
+    # Each query took minutes when nodes compared characters instead of bytes, and no time limit could stop it.
+    marks = "a" + "\u0301\u0316" * 60_000
+    publish(guarded, "marks", [{"a": []}, {"a": marks}])
+    assert ask(guarded, "SELECT " + ", ".join(["a"] * 10) + " FROM marks")[1] == [[[]] * 10, [marks] * 10]
+    topics = [f"empty{n}" for n in range(10)]
+    for topic in topics:
+        publish(guarded, topic, [])
+    flags = "\U0001f1e6" * 16_000
+    assert ask(guarded, f'SELECT "{flags}]" FROM {", ".join(topics)}')[1] == []
+
+
 def test_replaced_functions_return_the_same_results_as_those_of_sqlite(guarded):
     plain = sqlite3.connect(":memory:")
     chance = random.Random(7)

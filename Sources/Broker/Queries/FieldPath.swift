@@ -21,16 +21,18 @@ package struct FieldPath: Hashable, Sendable {
     /// Parses a name from an SQL query, such as `a.b[1].c`.
     package init(reading name: String) {
         var steps: [Step] = []
-        for level in name.split(separator: ".", omittingEmptySubsequences: false) {
+        // Work on bytes, because a backward search through characters takes quadratic time for a run of flag emojis.
+        for level in Array(name.utf8).split(separator: UInt8(ascii: "."), omittingEmptySubsequences: false) {
             var rest = level
             var indexes: [Int] = []
-            while rest.last == "]", let open = rest.lastIndex(of: "["), open > rest.startIndex,
-                let index = Int(rest[rest.index(after: open)...].dropLast()), index >= 0
+            while rest.last == UInt8(ascii: "]"), let open = rest.lastIndex(of: UInt8(ascii: "[")),
+                open > rest.startIndex,
+                let index = Int(String(decoding: rest[(open + 1)...].dropLast(), as: UTF8.self)), index >= 0
             {
                 indexes.append(index)
                 rest = rest[..<open]
             }
-            steps.append(.likeMember(String(rest)))
+            steps.append(.likeMember(String(decoding: rest, as: UTF8.self)))
             steps += indexes.reversed().map(Step.element)
         }
         self.steps = steps

@@ -111,7 +111,9 @@ struct ColumnFinder {
 
     /// Resolves a name that SQLite has reported as missing: searches all messages for it, or refuses the query.
     mutating func resolve(_ name: String) throws(QueryStop) {
-        guard let wanted = missing.first(where: { name == $0.path || name.hasSuffix("." + $0.path) }) else {
+        // The name can start with a table's name. Compare bytes: `hasSuffix` is quadratic for a run of flag emojis.
+        let backwards = ("." + name).utf8.reversed()
+        guard let wanted = missing.first(where: { backwards.starts(with: ("." + $0.path).utf8.reversed()) }) else {
             throw .refusal(.queryWrong("no such column: \(name)"))
         }
         // Search for the other missing names in the same scan. Leave out names that could be aliases or columns of a

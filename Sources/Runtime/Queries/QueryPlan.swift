@@ -144,8 +144,8 @@ final class QueryPlan {
                 continue
             }
             var short = name
-            if column?.title == name, let point = name.lastIndex(of: ".") {
-                short = String(name[name.index(after: point)...])
+            if column?.title == name, let point = name.utf8.lastIndex(of: UInt8(ascii: ".")) {
+                short = String(decoding: name.utf8[point...].dropFirst(), as: UTF8.self)
             } else if let parenthesis = name.firstIndex(of: "("), !name[..<parenthesis].isEmpty {
                 short = name[..<parenthesis].trimmingSuffix(while: { $0 == " " }).lowercased()
             }

@@ -172,11 +172,14 @@ struct ColumnKinds: OptionSet {
         case .bool: self = .bools
         case .integer(0), .integer(1): self = .bits
         case .json: self = .containers
-        case .text(let bytes) where bytes.first == UInt8(ascii: "{") || bytes.first == UInt8(ascii: "["):
-            self = .similarTexts
+        case .text(let bytes) where Self.opens(bytes.first): self = .similarTexts
         case .null, .integer, .real, .text: self = []
         }
     }
+
+    /// Whether a byte starts an object or an array. Comparing a `Character` instead would take quadratic time for a
+    /// letter with many combining marks.
+    private static func opens(_ byte: UInt8?) -> Bool { byte == UInt8(ascii: "{") || byte == UInt8(ascii: "[") }
 
     /// Restores a value's original type after SQLite has sorted it. Leaves the value unchanged if the type is
     /// ambiguous.
@@ -184,8 +187,7 @@ struct ColumnKinds: OptionSet {
         switch value {
         case .integer(let integer) where (integer == 0 || integer == 1) && contains(.bools) && !contains(.bits):
             .bool(integer == 1)
-        case .text(let text)
-        where contains(.containers) && !contains(.similarTexts) && (text.first == "{" || text.first == "["):
+        case .text(let text) where contains(.containers) && !contains(.similarTexts) && Self.opens(text.utf8.first):
             .json(Array(text.utf8))
         default: value
         }
