@@ -159,6 +159,12 @@ struct QueryingTests {
         #expect(bench.queryCalls == ["cancel 0"])
     }
 
+    @Test("counts empty values towards the size of a chunk")
+    func emptyValues() {
+        let values: [QueryValue] = [.null, .text(""), .blob([]), .text("0123456789")]
+        #expect(values.map(\.size) == [8, 8, 8, 10])
+    }
+
     private static let staff = Principal(user: "bob", groups: ["staff"], roles: ["user"])
     private static let admin = Principal(user: "bob", roles: ["admin"])
     private static let guest = Principal(user: "bob", roles: ["user"])

@@ -48,14 +48,17 @@ package enum QueryValue: Sendable, Hashable {
         }
     }
 
-    /// The approximate memory use in bytes.
+    /// The approximate memory use in bytes. Even an empty value counts, so a limit on bytes also limits the number of
+    /// values.
     package var size: Int {
         switch self {
-        case .null, .bool, .integer, .real: 8
-        case .text(let text): text.utf8.count
-        case .json(let bytes), .blob(let bytes): bytes.count
+        case .null, .bool, .integer, .real: Self.smallestSize
+        case .text(let text): max(Self.smallestSize, text.utf8.count)
+        case .json(let bytes), .blob(let bytes): max(Self.smallestSize, bytes.count)
         }
     }
+
+    private static let smallestSize = 8
 }
 
 extension JSONWriter {
