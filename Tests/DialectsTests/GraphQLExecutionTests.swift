@@ -73,6 +73,9 @@ struct GraphQLExecutionTests {
         #expect(inside?.acknowledgement == .stored && inside?.event == "e")
         let alone = published("mutation ($n: Int!) { publish(topic: \"t\", message: $n) { id } }", #"{"n": 3}"#)
         #expect(alone.map { String(decoding: $0.payload, as: UTF8.self) } == "3")
+        let long = published(
+            "mutation ($n: Long) { publish(topic: \"t\", message: {n: $n}) { id } }", #"{"n": "+05"}"#)
+        #expect(long.map { String(decoding: $0.payload, as: UTF8.self) } == #"{"n":5}"#)
     }
 
     @Test("reports a refused field with its path, location and code, and returns the other fields", arguments: refusals)

@@ -252,7 +252,8 @@ struct GraphQLCoercion {
         case ("Int", .int(let text)): Int32(text) == nil ? nil : value
         case ("Float", .int(let text)), ("Float", .float(let text)): Double(text)?.isFinite == true ? value : nil
         case ("Long", .int(let text)): UInt64(text) == nil ? nil : value
-        case ("Long", .string(let text)): UInt64(text) == nil ? nil : .int(text)
+        // The text of an integer must be valid JSON, which "+1" and "01" are not.
+        case ("Long", .string(let text)): UInt64(text).map { GraphQLValue.int(String($0)) }
         case ("DateTime", .string(let text)): Timestamp.time(text) == nil ? nil : value
         default: nil
         }
