@@ -98,6 +98,7 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         isInputClosed = true
         // The client has closed its side, so an upgrade is no longer possible. Only answer the earlier requests.
         stopAcceptingRequests()
+        stream?.startHalfClosedTimer()
     }
 
     /// Unregisters the connection from its loop, unless a ``ClientConnection`` has taken it over.

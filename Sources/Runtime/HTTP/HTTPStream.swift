@@ -101,14 +101,18 @@ final class HTTPStream: Channel, ChannelCore {
         if isActive { pipeline.read() }
     }
 
-    /// Signals that the client has closed its sending side. Responses can still be written.
+    /// Signals that no more requests follow. Responses can still be written.
+    func endInput() {
+        if isActive { pipeline.fireUserInboundEventTriggered(ChannelEvent.inputClosed) }
+    }
+
+    /// Signals that the client has closed its sending side.
     ///
     /// Usually the client has in fact closed the whole connection. The node would notice that only at its next write,
     /// and a query may run for a long time without writing. To avoid useless work, a streamed response is cancelled
     /// after `halfClosedLimit`.
-    func endInput() {
+    func startHalfClosedTimer() {
         guard isActive else { return }
-        pipeline.fireUserInboundEventTriggered(ChannelEvent.inputClosed)
         eventLoop.assumeIsolated().scheduleTask(in: halfClosedLimit.timeAmount) { [weak self] in self?.cancelCall() }
     }
 

@@ -232,6 +232,27 @@ struct PersistentConnectionTests {
         }
     }
 
+    @Test("does not cancel a query because its request has Connection: close")
+    func lastQuery() async throws {
+        var settings = FrontSettings()
+        settings.halfClosedLimit = .milliseconds(1)
+        let body = #"{"sql":"SELECT 'endless'"}"#
+        let post = "POST /api/v1/query HTTP/1.1\r\nHost: x\r\nContent-Length: \(body.utf8.count)\r\n"
+        try await FrontFixture.run(settings: settings) { fixture in
+            try await fixture.connect { waiting in
+                try await waiting.send(post + "Connection: close\r\n\r\n" + body)
+                // When this later query is cancelled, the limit has passed for the first one too.
+                try await fixture.connect { leaving in
+                    try await leaving.send(post + "\r\n" + body)
+                    leaving.finish()
+                    _ = try await leaving.rest()
+                }
+                fixture.node.endlessQueries.finish()
+                #expect(await fixture.node.cancelledQueries.reduce(0) { count, _ in count + 1 } == 1)
+            }
+        }
+    }
+
     @Test("sends 100 Continue after the earlier responses")
     func continues() async throws {
         try await FrontFixture.run { fixture in
