@@ -82,6 +82,8 @@ struct CursorTests {
     @Test("encodes a partition so that it can be decoded, and accepts nothing else")
     func partitions() {
         #expect(Partition(partition.description) == partition)
+        #expect(Partition("AAECAwQFBgcAAQIDBAUGBw.4294967295")?.generation == UInt32.max)
+        #expect(Partition("AAECAwQFBgcAAQIDBAUGBw.04294967295") == nil, "a longer text is not examined")
         for wrong in ["", ".1", "AAAA.1", partition.description + "0", "\(partition.description.dropLast(11))-1"] {
             #expect(Partition(wrong) == nil, "\(wrong)")
         }

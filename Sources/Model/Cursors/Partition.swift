@@ -13,6 +13,8 @@ package struct Partition: Hashable, Comparable, Sendable, CustomStringConvertibl
 
     /// Reads the text form. Returns nil if it is invalid.
     package init?(_ text: some StringProtocol) {
+        // Check the length first, because the backward search takes quadratic time for a run of flag emojis.
+        guard text.utf8.count <= Self.textLimit else { return nil }
         guard let dot = text.lastIndex(of: "."), let generation = UInt32(text[text.index(after: dot)...]),
             let bytes = base64URLDecode(text[..<dot].utf8), bytes.count == 16
         else { return nil }
