@@ -29,9 +29,12 @@ struct BodyCacheTests {
         cache.insert(body, of: first, window: nil)
         #expect(cache.body(of: try parts([1]), window: nil) != nil)
         #expect(cache.body(of: first, window: .standard) == nil)
+        let message = try #require(first.item.record.message)
+        let withFormer = Sequenced(sequence: 0, record: first.item.record.with(.message(message.withFormer([2]))))
         let others = [
             try parts([2]), try parts([1], time: 2), try parts([1], isSnapshot: true),
             EventParts(first.item.numbered(1), body: encoding), EventParts(first.item, body: .none),
+            EventParts(withFormer, body: encoding),
         ]
         for other in others { #expect(cache.body(of: other, window: nil) == nil) }
     }

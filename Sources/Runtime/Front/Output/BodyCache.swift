@@ -97,6 +97,9 @@ package struct BodyCache {
     private static func isSame(_ left: Sequenced, _ right: Sequenced) -> Bool {
         guard left.isSnapshot == right.isSnapshot, left.number == right.number else { return false }
         let (left, right) = (left.record, right.record)
-        return left === right || (left.time == right.time && left.origin == right.origin && left.body == right.body)
+        if left === right { return true }
+        // Equal messages can differ in `formerPayload`, because the log does not store it.
+        return left.time == right.time && left.origin == right.origin && left.body == right.body
+            && left.message?.formerPayload == right.message?.formerPayload
     }
 }
