@@ -29,8 +29,8 @@ package struct Presence {
     private var typingStarts: [ConnectionID: TokenBucket] = [:]
     /// How often clients have changed their presence.
     private var rates = PresenceRates()
-    /// The members that have left and are not announced yet. Each new member announces one of them, so that the loop
-    /// never has more entries than it had members at one time.
+    /// The departures of members that are not announced yet. When a member joins, one of them is announced at once. So
+    /// the loop's entries never exceed its peak number of members.
     private var departures: PacedQueue<PresenceKey>
     private var occupancy: Occupancy
 

@@ -7,8 +7,8 @@ package struct Interests {
     private var interests: [TopicFilter: Interest] = [:]
     /// Announcements that are not confirmed yet.
     private var announcements: [InterestID: Announcement] = [:]
-    /// The filters that have no subscriptions left, but that the other nodes still forward. Each new filter withdraws
-    /// one of them, so that the loop never has more filters than were in use at one time.
+    /// The filters that have no subscriptions left, but that the other nodes still forward. When a filter is added, one
+    /// of them is withdrawn at once. So the loop's filters never exceed the peak number of filters in use.
     private var unused: PacedQueue<TopicFilter>
 
     /// The state of one topic filter: the number of subscriptions that use it, and whether the other nodes have

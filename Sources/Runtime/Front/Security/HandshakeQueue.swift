@@ -6,8 +6,8 @@ import DequeModule
 /// already answered are preferred to new ones. In a reconnect storm, they would otherwise wait behind all new ones and
 /// time out, and the work for them would be wasted.
 ///
-/// Each connection is in the queue at most once, so the connection limit bounds the queue. Closed connections stay only
-/// until they reach the front, which the timeout of the connections before them ensures.
+/// Each connection is in the queue at most once. A closed connection stays until it reaches the front. That wait is
+/// bounded, because the handshakes before it either get their turn or time out.
 package struct HandshakeQueue<Address: Hashable, Connection> {
     /// How long a loop works on handshakes before it serves its other sockets: 2 ms.
     package static var turnLength: Duration { .milliseconds(2) }
