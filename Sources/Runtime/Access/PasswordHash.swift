@@ -34,6 +34,16 @@ package struct PasswordHash: Equatable, Sendable, CustomStringConvertible {
         hash = Self.derive(password, salt, rounds, blockSize, parallelism)
     }
 
+    /// A hash to check when the user is unknown, so that response times do not reveal which users exist. No password
+    /// matches it, and it costs nothing to create.
+    static let dummy = PasswordHash()
+
+    private init() {
+        (rounds, blockSize, parallelism) = (Self.rounds, Self.blockSize, Self.parallelism)
+        salt = [UInt8](repeating: 0, count: Self.saltBytes)
+        hash = [UInt8](repeating: 0, count: Self.hashBytes)
+    }
+
     /// Parses a stored hash; nil if it is not valid.
     package init?(_ text: some StringProtocol) {
         let parts = text.split(separator: "$", omittingEmptySubsequences: false)

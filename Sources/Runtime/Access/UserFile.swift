@@ -27,12 +27,9 @@ package struct UserFile: Sendable {
     }
 
     package private(set) var users: [String: User]
-    /// A dummy hash to check when the user is unknown, so that response times do not reveal which users exist.
-    private let dummyPassword: PasswordHash
 
     package init(_ users: [User] = []) {
         self.users = Dictionary(users.map { ($0.name, $0) }) { _, last in last }
-        dummyPassword = PasswordHash(password: "", salt: [UInt8](repeating: 0, count: 16))
     }
 
     /// Reads a file.
@@ -78,7 +75,7 @@ package struct UserFile: Sendable {
     package func authenticate(name: String, password: String) -> User? {
         guard password.utf8.count <= Self.maximumPasswordBytes else { return nil }
         let user = users[name]
-        let isRight = (user?.password ?? dummyPassword).matches(password)
+        let isRight = (user?.password ?? PasswordHash.dummy).matches(password)
         return isRight ? user : nil
     }
 
