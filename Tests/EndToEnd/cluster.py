@@ -278,7 +278,10 @@ class Cluster:
                 for status in statuses
             )
 
-        eventually("every node holds the same records", equal)
+        try:
+            eventually("every node holds the same records", equal)
+        except AssertionError as error:
+            raise AssertionError(f"{error}: {json.dumps(self._statuses())}") from None
 
 
 def _connected(status):

@@ -33,8 +33,10 @@ final class LogAndControlQueues: RecordQueues {
                 preconditionFailure("connect must be called before anything is sequenced")
             }
             let bytes = LogLoop.cost(of: batch)
-            if log.enqueue(batch, bytes: bytes) { state.mustWakeLog = true }
+            // The control plane comes first. A log thread that is already awake can sync the batch at any moment, and
+            // the control plane must not hear of that sync before it has the batch.
             if control.enqueue(sequenced: batch, bytes: bytes) { state.mustWakeControl = true }
+            if log.enqueue(batch, bytes: bytes) { state.mustWakeLog = true }
         }
     }
 
