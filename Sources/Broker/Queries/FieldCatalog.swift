@@ -111,7 +111,8 @@ package struct FieldCatalog: Sendable {
     }
 
     private mutating func member(_ key: String, of fieldIndex: Int) -> Int? {
-        if let known = nodes[fieldIndex].members[key] { return known }
+        // An overlong key cannot be in the catalog. Do not hash it: that is slow if it is full of combining marks.
+        if key.utf8.count <= Self.pathLimit, let known = nodes[fieldIndex].members[key] { return known }
         guard let member = add(.member(key), to: fieldIndex, isInArray: nodes[fieldIndex].isInArray) else { return nil }
         nodes[fieldIndex].members[key] = member
         nodes[fieldIndex].folded[key.foldedSQLName, default: []].append(member)
