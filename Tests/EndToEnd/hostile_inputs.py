@@ -37,6 +37,9 @@ TEXTS = [
     "", " ", "a", "\0", "\n", "\ud800", "\udc00\ud800", "é", "漢字", "\U0001f426", "\u202e", "'", '"', "\\", "%", "%00",
     "null",
 ]  # fmt: skip
+# Swift takes quadratic time to compare combining marks that are in descending order, and to search a run of flags
+# backwards. These texts have 60 KB, so they fit into a SQL statement and into an MQTT string.
+COSTLY_TEXTS = ["a" + "\u0301" * 15_000 + "\u0316" * 15_000, "\U0001f1e9\U0001f1ea" * 7_500]
 STREAMS = [f"hostile/{number}" for number in range(6)]
 TABLE, MEMORY = "hostile/table", "hostile/memory"
 TOPICS = [*STREAMS, TABLE, MEMORY, "chat/hostile", "streams/hostile"]
@@ -151,6 +154,8 @@ class Inputs:
         return self.chance.choice(NUMBERS) if self.often(0.6) else self.chance.randrange(1, 2_000)
 
     def text(self):
+        if self.often(0.02):
+            return self.chance.choice(COSTLY_TEXTS)
         length = 70_000 if self.often(0.02) else self.chance.choice([64, 255, 256, 257, 1_024, 4_096])
         return self.one(*TEXTS, self.chance.choice("xé\U0001f426") * length, str(self.chance.randrange(100)))
 
@@ -243,7 +248,7 @@ class Inputs:
             f"SELECT {'(' * 500}1{')' * 500}", "SELECT 1" + ",1" * self.chance.choice([1_999, 2_001]),
             f"SELECT * FROM {table} WHERE _timestamp > '{self.time()}'", f"DELETE FROM {table}",
             f"SELECT {', '.join(self.many(lambda: self.expression(0), 1, 6))} FROM {table}",
-            f"SELECT _meta.* , {column} FROM {table}",
+            f"SELECT _meta.* , {column} FROM {table}", lambda: f'SELECT "{self.text()}" FROM {table}',
             "SELECT 1" + " UNION SELECT 1" * 600, "PRAGMA table_info(x)", "SELECT 1; SELECT 2", self.text,
         )  # fmt: skip
 
