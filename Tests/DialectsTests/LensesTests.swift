@@ -73,7 +73,8 @@ struct LensesTests {
         let request = try ask(#"{"sql": "SELECT *, 1 AS a FROM cc_payments"}"#)
         let message = "{" + Array(repeating: #""a":0"#, count: 20_000).joined(separator: ",") + "}"
         let row = QueryRow(values: [.json(Array(message.utf8)), .integer(1)])
-        let reply = chunk([QueryColumn(name: "_value", role: .message), QueryColumn(name: "a", taken: ["a"])], [row])
+        let second = QueryColumn(name: "a", taken: [Array("a".utf8)])
+        let reply = chunk([QueryColumn(name: "_value", role: .message), second], [row])
         let record = try #require(encode(reply, to: request).last)
         #expect(record.contains(#""value":{"a":0,"a_1":0,"a_2":0,"#) && record.contains(#","a_19999":0,"a_20000":1}"#))
     }
@@ -177,10 +178,11 @@ struct LensesTests {
     @Test("returns the fields of joined messages in one object, each with its own name")
     func joins() throws {
         let request = try ask(#"{"sql": "SELECT *, 1 AS id FROM a JOIN b USING (id)"}"#)
+        let taken: Set<[UInt8]> = [Array("id".utf8), Array("rare".utf8)]
         let columns = [
             QueryColumn(name: "_key", role: .key), QueryColumn(name: "_value", role: .message),
-            QueryColumn(name: "_key", role: .key), QueryColumn(name: "_value", role: .message, taken: ["id", "rare"]),
-            QueryColumn(name: "id", taken: ["id", "rare"]),
+            QueryColumn(name: "_key", role: .key), QueryColumn(name: "_value", role: .message, taken: taken),
+            QueryColumn(name: "id", taken: taken),
         ]
         let messages = [#"{"id": 1, "a": [1.0]}"#, #"{"rare": 2, "a": null}"#].map { QueryValue.json(Array($0.utf8)) }
         let rows = [

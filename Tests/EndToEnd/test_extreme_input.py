@@ -25,6 +25,19 @@ def test_long_runs_of_combining_marks_are_split_in_names_and_kept_in_messages(no
     assert answer == ([f"a{marks}\u034f{marks[:2]}"], [["b" + marks * 3]])
 
 
+def test_the_lenses_endpoint_compares_field_names_as_bytes(node, topic):
+    # Comparing them as text blocked the event loop for names full of combining marks. As text, these two are equal.
+    message = {"a\u0301\u0316": 1, "a\u0316\u0301": 2}
+    publish(node, topic, [message])
+    heard = conversation(node, {"sql": f'SELECT *, 3 AS b FROM "{topic}"'})
+    assert [each["data"]["value"] for each in heard if each["type"] == "RECORD"] == [{**message, "b": 3}]
+
+
+def test_the_lenses_endpoint_refuses_an_overlong_statement_before_parsing_it(node):
+    heard = conversation(node, {"sql": "SHOW a" + "\u0301" * 40_000})
+    assert "it may have at most 65536" in heard[0]["data"]
+
+
 def test_a_header_full_of_combining_marks_is_refused(node):
     with socket.create_connection(tuple(node.front.split(":")), LIMIT) as client:
         marks = "\u0301\u0316" * 300

@@ -30,7 +30,9 @@ package struct QueryColumn: Sendable, Equatable {
     package let role: Role
     /// The field names that earlier columns already use. Only columns that hold a whole message contribute names. When
     /// a row is flattened into one object, a field of this column must be renamed if its name is in this set.
-    package let taken: Set<String>
+    ///
+    /// The names are in UTF-8, because hashing a `String` full of combining marks is slow.
+    package let taken: Set<[UInt8]>
 
     package enum Role: Sendable {
         case plain
@@ -39,7 +41,7 @@ package struct QueryColumn: Sendable, Equatable {
         case message
     }
 
-    package init(name: String, role: Role = .plain, taken: Set<String> = []) {
+    package init(name: String, role: Role = .plain, taken: Set<[UInt8]> = []) {
         self.name = name
         self.role = role
         self.taken = taken

@@ -129,7 +129,7 @@ struct LensesAnswer {
         writer.key("value")
         let shown = columns.indices.filter { columns[$0].role != .key }
         if shown.count == 1, columns[shown[0]].role == .message { return writer.value(row.values[shown[0]]) }
-        var names: [String: Int] = [:]
+        var names: [[UInt8]: Int] = [:]
         var room = Self.flattenedByteLimit
         writer.beginObject()
         for index in shown {
@@ -161,17 +161,20 @@ struct LensesAnswer {
 
     /// Returns the name, with a number appended if another column already has it.
     ///
+    /// Compares bytes. This runs for each field of each row, and hashing a `String` full of combining marks is slow.
+    ///
     /// - Parameter names: maps each name used so far to the last number that was appended to it. Remembering the number
     ///   keeps the search short if a message has thousands of fields with the same name.
-    private static func unique(_ name: String, _ taken: Set<String>, _ names: inout [String: Int]) -> String {
-        var (unique, number) = (name, names[name] ?? 0)
+    private static func unique(_ name: String, _ taken: Set<[UInt8]>, _ names: inout [[UInt8]: Int]) -> String {
+        let bytes = Array(name.utf8)
+        var (unique, number) = (bytes, names[bytes] ?? 0)
         while taken.contains(unique) || names[unique] != nil {
             number += 1
-            unique = "\(name)_\(number)"
+            unique = bytes + Array("_\(number)".utf8)
         }
-        names[name] = number
+        names[bytes] = number
         names[unique] = names[unique] ?? 0
-        return unique
+        return String(decoding: unique, as: UTF8.self)
     }
 
     static let noMetadata = Array(#"{"type":"METADATA","data":{"fields":[]}}"#.utf8)

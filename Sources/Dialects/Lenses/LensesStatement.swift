@@ -7,7 +7,12 @@ enum LensesStatement: Equatable {
     case describeTable(String)
 
     init(_ text: String) throws(Refusal) {
-        let words = text.prefix(SQLStatement.limit).split { $0.isWhitespace || $0 == ";" }
+        // Do not parse a text that exceeds the size limit. It is refused later.
+        guard text.utf8.count <= SQLStatement.limit else {
+            self = .query
+            return
+        }
+        let words = text.split { $0.isWhitespace || $0 == ";" }
         switch words.first?.lowercased() {
         case "show":
             guard words.count == 2, words[1].lowercased() == "tables" else {
@@ -19,10 +24,11 @@ enum LensesStatement: Equatable {
             guard words.count >= 3, words[1].lowercased() == "table" else {
                 throw .queryWrong("\"\(text.prefix(64))\" is unknown; use DESCRIBE TABLE and a name")
             }
-            let name = words[2...].joined(separator: " ")
-            let quotes: Set<Character> = ["`", "\"", "'"]
-            let isQuoted = name.count > 2 && quotes.contains(name.first!) && name.first == name.last
-            self = .describeTable(isQuoted ? String(name.dropFirst().dropLast()) : name)
+            let name: String = words[2...].joined(separator: " ")
+            // Look at bytes, because a single `Character` can have thousands of combining marks.
+            let bytes = Array(name.utf8)
+            let isQuoted = bytes.count > 2 && "`\"'".utf8.contains(bytes[0]) && bytes.first == bytes.last
+            self = .describeTable(isQuoted ? String(decoding: bytes[1..<(bytes.count - 1)], as: UTF8.self) : name)
         default: self = .query
         }
     }

@@ -127,7 +127,7 @@ final class QueryPlan {
         var counts: [String: Int] = [:]
         /// The field names that are already taken in a result row: the top-level fields of the whole messages in
         /// earlier columns.
-        var keys: Set<String> = []
+        var keys: Set<[UInt8]> = []
         for (name, origin) in zip(names, origins) {
             let column = origin.map { tables[$0.table].columns[$0.column] }
             if statement.hasStar, let origin, let column, column.isVisible {
@@ -138,7 +138,8 @@ final class QueryPlan {
                     // Collect the message's field names, to detect collisions with the fields of later messages in the
                     // row. With only two columns (one key and one message), there is no later message.
                     if names.count > 2 {
-                        keys.formUnion(try tables[origin.table].fields(ofNewest: TopicTable.sample).messages.keys)
+                        let found = try tables[origin.table].fields(ofNewest: TopicTable.sample).messages.keys
+                        for key in found { keys.insert(Array(key.utf8)) }
                     }
                 }
                 continue
