@@ -171,7 +171,7 @@ def test_statements_with_unusual_tokens_do_not_stop_the_node(node):
     publish(node, "unusual.tokens", [{"x": 1}])
     assert ask(node, "SELECT 1 FROM _meta.*unusual.tokens")[0] == 400
     refusal = conversation(node, {"sql": 'SELECT 1,-1,0,\'x\',0,0 \0 FROM "unusual.tokens"'})
-    assert [each["type"] for each in refusal] == ["ERROR"]
+    assert [each["type"] for each in refusal] == ["ERROR", "END"]
     assert ask(node, "SELECT 1")[1] == [[1]]
 
 
