@@ -2,12 +2,15 @@
 
 import base64
 import collections
+import contextlib
 import functools
 import http.server
 import itertools
 import json
+import os
 import queue
 import shutil
+import signal
 import subprocess
 import tempfile
 import threading
@@ -21,7 +24,9 @@ from live import connect
 
 FIXTURES = Path(__file__).parent / "fixtures"
 MODULES = Path("/usr/share/nodejs")  # where Debian puts packages for Node
-CHROMIUM = next(filter(None, map(shutil.which, ["chromium", "chromium-browser", "google-chrome"])), None)
+# The headless shell is Chromium without the browser's own user interface. It opens a window five times as fast.
+BROWSERS = ["chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"]
+CHROMIUM = next(filter(None, map(shutil.which, BROWSERS)), None)
 KEY_CODES = {
     "Backspace": 8, "Tab": 9, "Enter": 13, "Escape": 27, " ": 32,
     "ArrowLeft": 37, "ArrowUp": 38, "ArrowRight": 39, "ArrowDown": 40,
@@ -31,7 +36,7 @@ needs_node = pytest.mark.skipif(
     not (shutil.which("node") and (MODULES / "ws").exists()),
     reason="Node and its package ws (Debian: nodejs, node-ws) are missing",
 )
-needs_chromium = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is missing (Debian: chromium)")
+needs_chromium = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is missing (Debian: chromium-headless-shell)")
 needs_react = pytest.mark.skipif(
     not ((MODULES / "react/umd").exists() and (MODULES / "react-dom/umd").exists()),
     reason="React is missing (Debian: node-react, node-react-dom)",
@@ -121,7 +126,7 @@ class Chromium:
             [CHROMIUM, "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run",
              "--disable-background-networking", "--remote-debugging-port=0", f"--user-data-dir={self._folder.name}",
              "about:blank"],
-            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL,
+            stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, process_group=0,
         )  # fmt: skip
 
     def _address(self):
@@ -133,12 +138,10 @@ class Chromium:
     def end(self):
         if self._process is None:
             return
-        self._process.terminate()
-        try:
-            self._process.wait(10)
-        except subprocess.TimeoutExpired:
-            self._process.kill()
-            self._process.wait()
+        # The command may be a script that does not pass signals on to the browser.
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self._process.pid, signal.SIGKILL)
+        self._process.wait()
         self._folder.cleanup()
         self._process = None
 

@@ -4,7 +4,6 @@ import gzip
 import json
 import shutil
 import subprocess
-import tarfile
 
 import pytest
 
@@ -61,8 +60,7 @@ def package(tmp_path_factory):
     folder = tmp_path_factory.mktemp("package")
     command = ["npm", "pack", "--offline", "--pack-destination", str(folder), str(ROOT / "Sources/Clients/JavaScript")]
     subprocess.run(command, check=True, capture_output=True, timeout=LIMIT, cwd=folder)
-    with tarfile.open(next(folder.glob("*.tgz"))) as archive:
-        archive.extractall(folder, filter="data")
+    subprocess.run(["tar", "-x", "-f", next(folder.glob("*.tgz"))], check=True, cwd=folder)
     return folder / "package"
 
 

@@ -5,7 +5,7 @@
 readonly build_packages=(libnanomsg-dev libssl-dev libsqlite3-dev liburing-dev zlib1g-dev pkg-config)
 # The packages that the end-to-end tests need. Some tests use a real browser and React.
 readonly test_packages=(python3 python3-venv curl)
-readonly browser_packages=(chromium nodejs node-ws node-react node-react-dom node-typescript esbuild)
+readonly browser_packages=(chromium-headless-shell nodejs node-ws node-react node-react-dom node-typescript esbuild)
 # MQTT clients that the tests run.
 readonly mqtt_packages=(mosquitto-clients node-mqtt)
 # Proxies that run in front of nodes, and OpenSSL to create certificates.
@@ -30,7 +30,7 @@ missing_packages() {
     dpkg-query -W -f '${db:Status-Status}\n' "$name" 2>/dev/null | grep -qx installed && continue
     # The package is not needed if its command was installed in another way.
     case $name in
-      chromium | python3 | curl) command -v "$name" >/dev/null && continue ;;
+      chromium-headless-shell | python3 | curl) command -v "$name" >/dev/null && continue ;;
       nodejs) command -v node >/dev/null && continue ;;
       haproxy | openssl) command -v "$name" >/dev/null && continue ;;
       nginx-light) command -v nginx >/dev/null && continue ;;
@@ -91,12 +91,20 @@ need_packages() {
     "then try again (on another system, install the equivalent packages)."
 }
 
+# Prints the Python that runs the tests. Debian's build is preferred: the tests need about a quarter less CPU time with
+# it than with a build without profile-guided optimization, such as pyenv's.
+test_python() {
+  local check='import ensurepip, sys; sys.exit(sys.version_info < (3, 11))'
+  if /usr/bin/python3 -c "$check" 2>/dev/null; then echo /usr/bin/python3; else echo python3; fi
+}
+
 # Installs the Python packages of the tests from PyPI into .build/venv if they are missing or have changed.
 need_python_packages() {
   local venv=.build/venv wanted=Tests/EndToEnd/requirements.txt
   cmp -s "$wanted" "$venv/installed.txt" && return
   say "Installing the Python packages of the tests into $venv"
-  python3 -m venv --clear "$venv" || fail "python3 could not create $venv." "Install python3-venv, then try again."
+  "$(test_python)" -m venv --clear "$venv" ||
+    fail "python3 could not create $venv." "Install python3-venv, then try again."
   "$venv/bin/pip" install --quiet --disable-pip-version-check -r "$wanted" ||
     fail "The Python packages of $wanted could not be installed." "They come from PyPI: is there a network?"
   cp "$wanted" "$venv/installed.txt"
