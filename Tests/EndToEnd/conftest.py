@@ -6,6 +6,7 @@ import os
 
 import pytest
 
+import debian
 from cluster import BINARY, Cluster
 from javascript import Browser, Chromium
 from live import Live
@@ -21,10 +22,11 @@ def pytest_configure(config):
 # The slowest test files, slowest first. They start before all others, so that the run does not end with a long wait for
 # a single file.
 LONGEST = [
-    "test_chaos", "test_containers", "test_console", "test_balancers", "test_disk_trouble", "test_slow_consumers",
-    "test_hostile", "test_client_library", "test_hostile_minute", "test_drain", "test_client_machine",
-    "test_rolling_restart", "test_conformance", "test_package", "test_repair", "test_chat_page",
+    "test_chaos", "test_console", "test_balancers", "test_package", "test_disk_trouble", "test_slow_consumers",
+    "test_hostile", "test_client_library", "test_drain", "test_containers", "test_hostile_minute",
+    "test_rolling_restart", "test_conformance", "test_client_machine", "test_repair", "test_chat_page",
     "test_client_scenarios", "test_membership", "test_sql_limits", "test_python_client", "test_schedules",
+    "test_topic_memory", "test_failover", "test_strangers",
 ]  # fmt: skip
 
 
@@ -72,6 +74,13 @@ def fresh_three():
     """Three nodes for one test, which may stop and change them."""
     with Cluster(3) as cluster:
         yield cluster
+
+
+@pytest.fixture(scope="session")
+def debian_package(tmp_path_factory):
+    """The Debian package of the tested program."""
+    own = tmp_path_factory.getbasetemp()
+    return debian.package(own.parent if "PYTEST_XDIST_WORKER" in os.environ else own)
 
 
 @pytest.fixture(scope="session")

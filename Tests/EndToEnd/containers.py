@@ -84,12 +84,13 @@ class Sandbox:
 class Engine(Sandbox):
     """A sandbox with the image that Cluster/container builds."""
 
-    def __init__(self, folder):
-        self._package = debian.package(folder / "package")
-        super().__init__(folder, self._package)
+    def __init__(self, folder, package):
+        self._package = package
+        super().__init__(folder, package)
 
     def _begin(self):
         super()._begin()
+        debian.shorten_package_lists(self.debian)
         self.image = Image(ROOT / "Cluster/container/Dockerfile", self._package.parent, self.debian, self.folder / "image")
 
 

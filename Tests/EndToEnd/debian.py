@@ -5,7 +5,6 @@ import hashlib
 import os
 import shutil
 import subprocess
-from pathlib import Path
 
 import pytest
 
@@ -18,13 +17,18 @@ SMALL = ["force-unsafe-io", "path-exclude=/usr/share/man/*", "path-exclude=/usr/
 OTHER_PACKAGES = "ca-certificates systemd"
 
 
-def package(folder):
-    """Builds the Debian package of the tested program in this folder, and returns its path."""
-    made = subprocess.run(
-        [ROOT / "Tools/package", "--program", BINARY, "--output", folder], capture_output=True, text=True
-    )
-    assert made.returncode == 0, made.stderr
-    return next(Path(folder).glob("roost_*.deb"))
+def package(run):
+    """Returns the Debian package of the tested program. It is built once in `run`, a folder that all workers share."""
+    folder = run / "package"
+    with (run / "package.lock").open("w") as lock:
+        fcntl.lockf(lock, fcntl.LOCK_EX)  # another worker may be building it
+        if not folder.exists():
+            draft = run / "package.new"
+            command = [ROOT / "Tools/package", "--program", BINARY, "--output", draft]
+            made = subprocess.run(command, capture_output=True, text=True)
+            assert made.returncode == 0, made.stderr
+            draft.rename(folder)
+    return next(folder.glob("roost_*.deb"))
 
 
 def archive(package):

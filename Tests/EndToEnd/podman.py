@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-import debian
 from cluster import LIMIT, ROOT
 from containers import Sandbox, needs_containers, run
 
@@ -42,8 +41,8 @@ def needs_podman(test):
 class Podman(Sandbox):
     """A sandbox with the image `debian:12-slim` and the Debian package of the tested program."""
 
-    def __init__(self, folder):
-        self.package = debian.package(folder / "package")
+    def __init__(self, folder, package):
+        self.package = package
         super().__init__(folder, self.package)
 
     def _begin(self):

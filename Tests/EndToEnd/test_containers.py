@@ -23,9 +23,9 @@ ADMIN = token("root", roles=["admin"])
 
 
 @pytest.fixture(scope="module")
-def engine(tmp_path_factory):
+def engine(tmp_path_factory, debian_package):
     """An engine with the image of Cluster/container, and a network for three containers."""
-    engine = Engine(tmp_path_factory.mktemp("engine"))
+    engine = Engine(tmp_path_factory.mktemp("engine"), debian_package)
     yield engine
     engine.end()
 
@@ -144,9 +144,9 @@ def test_the_containers_of_the_compose_file_form_a_cluster(engine, keys, tmp_pat
 
 
 @needs_podman
-def test_podman_builds_the_image_and_starts_the_compose_file(tmp_path):
+def test_podman_builds_the_image_and_starts_the_compose_file(tmp_path, debian_package):
     """Follows Cluster/container/README.md, with Podman instead of Docker."""
-    podman = Podman(tmp_path / "engine")
+    podman = Podman(tmp_path / "engine", debian_package)
     folder = tmp_path / "compose"
     shutil.copytree(CONTAINER, folder)
     for name in ("cluster-key", "secret"):

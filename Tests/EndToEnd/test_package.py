@@ -59,8 +59,8 @@ SINGLE, SHARE, CONFIGURE, USE, ADD_USER = commands(SYSTEMD / "README.md")
 
 
 @pytest.fixture(scope="module")
-def package(tmp_path_factory):
-    return debian.package(tmp_path_factory.mktemp("package"))
+def package(debian_package):
+    return debian_package
 
 
 @pytest.fixture(scope="module")
