@@ -7,14 +7,19 @@ Like the real node (Sources/Broker/Shard), the model keeps one read position per
 several subscriptions match the topic. A subscribe request with `since` moves that position.
 """
 
+import functools
 import json
 from datetime import datetime, timedelta, timezone
 
-from roost.subscriber import is_equal, is_wildcard, topic_matches
+from roost import subscriber
+from roost.subscriber import is_equal, is_wildcard
 
 # The size limit of a frame from the client, in characters.
 FRAME_LIMIT = 2_000
 START = datetime(2026, 1, 1, tzinfo=timezone.utc)
+
+# The model compares the same few filters and topics in every step.
+topic_matches = functools.lru_cache(maxsize=1_024)(subscriber.topic_matches)
 
 
 def passes(message, filters):
@@ -83,6 +88,8 @@ class Node:
         for logs in self.cluster.logs.values():
             for partition, log in logs.items():
                 here = self.known.get(partition, 0)
+                if everything and here == len(log):
+                    continue
                 end = len(log) if everything else min(len(log), here + self.cluster.random.randint(1, 3))
                 for message in log[here:end]:
                     position = {"partition": partition, "offset": message["offset"]}

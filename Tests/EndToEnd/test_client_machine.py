@@ -11,8 +11,10 @@ import pytest
 from cluster import LIMIT, ROOT
 from javascript import needs_node
 
+# With a larger heap for new objects, Node.js spends less time on garbage collection.
+NODE = ["node", "--max-semi-space-size=64"]
 # For each client, the interpreter and the file extension of its test programs.
-LANGUAGES = {"JavaScript": ("node", "mjs"), "Python": (sys.executable, "py")}
+LANGUAGES = {"JavaScript": (NODE, "mjs"), "Python": ([sys.executable], "py")}
 # How many random runs each client plays.
 SEEDS = os.environ.get("CLIENT_SEEDS", "100")
 CLIENTS = [pytest.param("JavaScript", marks=needs_node), "Python"]
@@ -21,7 +23,7 @@ CLIENTS = [pytest.param("JavaScript", marks=needs_node), "Python"]
 def play(client, program, *arguments, root=ROOT):
     """Runs a program of Tests/Clients. Returns its exit code and its output."""
     interpreter, ending = LANGUAGES[client]
-    command = [interpreter, str(root / f"Tests/Clients/{program}.{ending}"), *map(str, arguments)]
+    command = [*interpreter, str(root / f"Tests/Clients/{program}.{ending}"), *map(str, arguments)]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=10 * LIMIT)
     return ended.returncode, ended.stdout + ended.stderr
 
