@@ -55,7 +55,7 @@ def eventually(what, check, limit=AGREE_LIMIT):
         if waited > limit:
             raise AssertionError(f"{what}: not within {limit} s")
         # Long waits check less often, which leaves the CPU to the processes that they wait for.
-        time.sleep(min(0.02 + waited / 20, 0.25))
+        time.sleep(min(0.02 + waited / 8, 0.25))
 
 
 # The ports are below 32768, so the system does not use them for outgoing connections. Each port is used only once.

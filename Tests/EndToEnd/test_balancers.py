@@ -240,18 +240,18 @@ class Requests(threading.Thread):
     def __init__(self, proxy, token):
         super().__init__(daemon=True)
         self.proxy, self.token = proxy, token
-        self.count, self.failures, self.is_over = 0, [], False
+        self.count, self.failures, self.over = 0, [], threading.Event()
 
     def __enter__(self):
         self.start()
         return self
 
     def __exit__(self, *_):
-        self.is_over = True
+        self.over.set()
         self.join(LIMIT)
 
     def run(self):
-        while not self.is_over:
+        while not self.over.wait(0.02):
             try:
                 status = self.proxy.ask("GET", "/api/v1/topics", token=self.token)[0]
             except OSError as error:
@@ -363,10 +363,13 @@ def test_a_rolling_upgrade_under_load_neither_loses_nor_repeats_messages(proxy, 
     one by one."""
     root = token("root", roles=["admin"])
 
-    def restart(node, environment):
+    def stop_idle(node):
+        assert node.stop() == 0, node.tail()
+
+    def restart(node, environment, stop):
         await_caught_up(nodes[0])
         proxy.drain(node)
-        assert node.stop() == 0, node.tail()
+        stop(node)
         node.environment = environment
         node.start()
         proxy.undrain(node)
@@ -375,11 +378,11 @@ def test_a_rolling_upgrade_under_load_neither_loses_nor_repeats_messages(proxy, 
 
     settings = [node.environment for node in nodes]
     for node, own in zip(nodes, settings, strict=True):
-        restart(node, own | OLD)
+        restart(node, own | OLD, stop_idle)
     load = Load(nodes, f"news/{secrets.token_hex(4)}", [proxy], lambda proxy: proxy.connect_client(root))
     load.await_more()
     for node, own in zip(nodes, settings, strict=True):
-        restart(node, own)
+        restart(node, own, load.stop_node)
         load.await_more()
     load.finish()
     assert sum(each.moves for each in load.subscribers) >= 3, "every subscriber was connected to a node that stopped"

@@ -199,7 +199,7 @@ def test_a_slowloris_attack_times_out_and_does_not_block_new_clients():
             drips = threading.Event()
 
             def drip():
-                while not drips.wait(0.05):
+                while not drips.wait(0.25):
                     for wire, *_ in list(crowd.wires.values()):
                         try:
                             wire.send(b"x")

@@ -186,6 +186,7 @@ def test_a_node_stops_while_clients_send_requests():
                         connection.getresponse().read()
                 except (OSError, http.client.HTTPException):
                     connection.close()
+                    ended.wait(0.01)
 
         askers = [threading.Thread(target=ask, daemon=True) for _ in range(8)]
         for asker in askers:

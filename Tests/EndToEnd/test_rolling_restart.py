@@ -6,6 +6,7 @@ import subprocess
 import threading
 import urllib.error
 import urllib.request
+from contextlib import contextmanager
 
 import pytest
 
@@ -16,6 +17,8 @@ from test_failover import WHOLE_LIMIT, Publisher, Subscriber, connected, rotated
 OLD = {"ROOST_TEST_WIRE_VERSION": "2"}
 # The newest wire version of this build.
 NEWEST = 10
+# The pause between a publisher's messages, in seconds. Without it, the load takes all CPU time while the test waits.
+PAUSE = 0.03
 
 
 def await_caught_up(node):
@@ -44,6 +47,21 @@ class Load:
         for each in self.publishers:
             each.start()
 
+    @contextmanager
+    def _without_pauses(self):
+        for each in self.publishers:
+            each.pause = 0
+        try:
+            yield
+        finally:
+            for each in self.publishers:
+                each.pause = PAUSE
+
+    def stop_node(self, node):
+        """Stops a node cleanly while messages are in flight."""
+        with self._without_pauses():
+            assert node.stop() == 0, node.tail()
+
     def await_more(self, count=100):
         """Waits until every publisher has `count` more acknowledged messages."""
         goals = [(each, len(each.acked) + count) for each in self.publishers]
@@ -52,7 +70,8 @@ class Load:
             assert not any(each.trouble for each in self.publishers), [each.trouble for each in self.publishers]
             return all(len(each.acked) >= goal for each, goal in goals)
 
-        eventually("the publishers continue", is_reached, WHOLE_LIMIT)
+        with self._without_pauses():
+            eventually("the publishers continue", is_reached, WHOLE_LIMIT)
 
     def finish(self):
         self.stop.set()
@@ -82,10 +101,10 @@ class Endless(Publisher):
 
     def __init__(self, name, nodes, topic, stop, connect):
         super().__init__(name, nodes, topic, count=1 << 60, ack="replicated", connect=connect)
-        self.stopping = stop
+        self.stopping, self.pause = stop, PAUSE
 
     def is_done(self):
-        return self.stopping.is_set()
+        return self.stopping.wait(self.pause)
 
 
 def test_a_rolling_restart_under_load_neither_loses_nor_repeats_messages(fresh_three, topic):
@@ -93,7 +112,7 @@ def test_a_rolling_restart_under_load_neither_loses_nor_repeats_messages(fresh_t
     load.await_more()
     for node in fresh_three:
         await_caught_up(fresh_three[0])
-        assert node.stop() == 0, node.tail()
+        load.stop_node(node)
         load.await_more()
         node.start()
         load.await_more()
@@ -109,7 +128,7 @@ def test_nodes_with_two_wire_versions_work_together_during_an_upgrade(topic):
         load.await_more()
         for index, node in enumerate(cluster):
             await_caught_up(cluster[0])
-            assert node.stop() == 0, node.tail()
+            load.stop_node(node)
             node.environment = {}
             node.start()
             cluster.await_members(3)
@@ -141,7 +160,7 @@ def test_the_previous_version_is_upgraded_under_load(topic, monkeypatch):
         load = Load(cluster, topic)
         load.await_more()
         for node in cluster:
-            assert node.stop() == 0
+            load.stop_node(node)
             monkeypatch.setattr("cluster.BINARY", BINARY)
             node.start()
             cluster.await_members(3)
