@@ -13,8 +13,8 @@ package struct Principal: Equatable, Sendable {
     /// or the `topics` claim do not give them. The topic's permission mask must still allow the action.
     package var grants: [TopicName: TopicRights] = [:]
     /// Additional rights for protocols that have their own access rules and check each command themselves. The
-    /// principal has these rights on every stream, as far as the stream's permission mask gives them to guests. They do
-    /// not apply to system topics, tables or requests to responders.
+    /// principal has these rights on every stream, but only those that the stream's permission mask gives to guests.
+    /// They do not apply to system topics, tables or requests to responders.
     package var delegatedRights: TopicRights = []
 
     package init(
@@ -29,12 +29,12 @@ package struct Principal: Equatable, Sendable {
 
     package var isAnonymous: Bool { user.isEmpty }
 
-    /// Whether the user's name comes from another application, as it does with ``delegatedRights``. Such a user does
-    /// not get the rights of the Roost user with the same name.
+    /// Whether the user's name comes from another application, which is the case if the principal has
+    /// ``delegatedRights``. Such a user does not get the rights of the Roost user with the same name.
     package var isForeign: Bool { !delegatedRights.isEmpty }
 
-    /// Whether both principals have the same user, groups, roles and general restrictions. Rights that were granted for
-    /// single topics are not compared, nor is the expiry.
+    /// Whether both principals have the same user, groups, roles and general restrictions. The ``grants`` on individual
+    /// topics and the expiry are not compared.
     package func hasRights(of other: Principal) -> Bool {
         (user, groups, roles, narrowing) == (other.user, other.groups, other.roles, other.narrowing)
             && delegatedRights == other.delegatedRights

@@ -1,4 +1,4 @@
-/// A request to read a topic's retained messages on this node.
+/// A request to read the messages that this node stores for a topic.
 package struct TopicRead: Sendable {
     package let topic: TopicName
     package let generation: UInt32
@@ -70,7 +70,7 @@ package struct TopicRead: Sendable {
 /// Where a reader starts in a topic.
 package enum ReadStart: Equatable, Sendable {
     case cursor(Cursor)
-    /// At the oldest retained message.
+    /// At the oldest message that is still stored.
     case beginning
     /// At the last N messages, where N is the associated value.
     case last(Int)

@@ -91,8 +91,8 @@ package struct Draft: Sendable {
     package let needsOwnRecord: Bool
     /// Whether the publisher waits for the acknowledgement level `stored` or `replicated`.
     package let isAwaited: Bool
-    /// The generation of the topic for which the publisher's permission was checked; nil for any. The message is
-    /// refused if the topic now has another one.
+    /// The generation of the topic for which the publisher's permission was checked; nil to accept any generation. The
+    /// message is refused if the topic now has a different generation.
     package var generation: UInt32?
     /// The row data if the topic is a table; nil otherwise.
     package var row: RowDraft?

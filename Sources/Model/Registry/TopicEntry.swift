@@ -93,8 +93,9 @@ package struct TopicEntry: Equatable, Sendable {
         }
         for generation in generations {
             if let creation = generation.creation {
-                // If the settings have changed, the first ones are no longer known. The creation then has the current
-                // ones, so that a private topic is also private until the receiver gets the change.
+                // If the settings have changed, the original settings are no longer known, so the creation record
+                // carries the current settings. With default settings in that record, a private topic would be public
+                // on the receiving node until the change record arrives.
                 let settings = generation.settings?.value
                 changes.append(
                     (

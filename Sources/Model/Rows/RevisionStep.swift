@@ -1,19 +1,20 @@
 /// How far a write raises the revision of a row.
 ///
-/// The highest revision wins a conflict. So a write that removes readers skips many revisions, and concurrent writes
-/// that still have the old readers cannot catch up. The priority is part of the revision, and not a field of its own,
-/// so that nodes of every release choose the same winner.
+/// The highest revision wins a conflict. A write that removes users or groups from a row's readers must win against
+/// concurrent writes that still list them. So it raises the revision by a large step, which those writes cannot catch
+/// up with. This priority is not a separate field, so that nodes of every release choose the same winner.
 package enum RevisionStep: Sendable {
     /// A write that removes no readers.
     case write
-    /// A user other than the table's owner or an admin removes readers.
+    /// A write that removes readers, by a user who is neither the table's owner nor an admin.
     case removalByUser
-    /// The table's owner or an admin removes readers.
+    /// A write that removes readers, by the table's owner or an admin.
     case removalByOwner
 
     private static let userStep: UInt64 = 1_000_000
     private static let ownerStep: UInt64 = 1_000_000_000_000
-    /// From this revision on, every step is 1. Records with a revision of 2^62 or more cannot be decoded.
+    /// From this revision on, every step is 1. This keeps revisions from growing too large: records with a revision of
+    /// 2^62 or more cannot be decoded.
     private static let limit: UInt64 = 4_000_000_000_000_000_000
 
     /// The revision that follows `known`.
@@ -22,8 +23,9 @@ package enum RevisionStep: Sendable {
         let sinceOwner = known % Self.ownerStep
         switch self {
         case .write: return known + 1
-        // Users can skip only half of the way to the owner's next revision. To overtake the owner, they would need
-        // 500 billion more writes.
+        // A removal by the owner jumps to the next multiple of `ownerStep`. Other users get large steps only in the
+        // first half of the way to that multiple, and steps of 1 after that. So they would need 500 billion more writes
+        // to overtake the owner.
         case .removalByUser: return known + (sinceOwner < Self.ownerStep / 2 ? Self.userStep : 1)
         case .removalByOwner: return known - sinceOwner + Self.ownerStep
         }

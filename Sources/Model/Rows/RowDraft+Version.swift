@@ -9,15 +9,17 @@ package enum RowRefusal: Error, Equatable, Sendable {
 }
 
 extension RowDraft {
-    /// Checks the publisher's rights, and returns the version that follows `known`.
+    /// Checks the publisher's rights, and returns the row's next version. `known` is the row's newest version so far.
     package func version(after known: RowHead?, isEnd: Bool) -> Result<RowVersion, RowRefusal> {
         let event = RowEvent(after: known, isEnd: isEnd)
         let exists = known?.isDeleted == false
         let isHidden = exists && writer.map { known?.readers?.include($0) == false } == true
-        // Only a user who may create rows has to learn that a hidden row uses the key.
+        // The row exists, but the publisher may not read it. Reveal that the key is taken only if the publisher may
+        // create rows. Other publishers get the same refusal as for an unused key.
         if isHidden, !isEnd { return .failure(.forbidden(rights.contains(.create) ? .update : .create)) }
         guard rights.contains(event.right) else { return .failure(.forbidden(event)) }
-        // The owner can delete a hidden row. Otherwise any user could occupy a key of the table for good.
+        // The table's owner can delete even a row that the owner may not read. Otherwise, any user could occupy a key
+        // of the table for good.
         if isEnd, !exists || (isHidden && !isByOwnerOrAdmin) { return .failure(.unknown) }
         let next: RowReaders?
         switch readers {
@@ -31,7 +33,8 @@ extension RowDraft {
         if exists, !isByOwnerOrAdmin, admitsOwner(known.readers), !admitsOwner(next) {
             return .failure(.hidesFromOwner)
         }
-        // A hidden row gets this far only if the owner deletes it. Its readers must not be able to undo that.
+        // If `isHidden` is true here, the table's owner is deleting a row that the owner may not read. Treat this as a
+        // removal of readers, so that a concurrent write by one of the row's readers cannot undo the deletion.
         let removesReaders = isHidden || next?.covers(known.readers) == false
         let step: RevisionStep = !removesReaders ? .write : isByOwnerOrAdmin ? .removalByOwner : .removalByUser
         let revision = step.revision(after: known.rank.revision)
@@ -42,8 +45,8 @@ extension RowDraft {
         writer.map { $0.user == owner && !$0.isAnonymous && !$0.isForeign } ?? true
     }
 
-    /// Whether the owner is certain to be among these readers. Groups do not count, because only the owner's own token
-    /// says in which groups the owner is.
+    /// Whether the table's owner is certain to be among these readers. Groups do not count, because the owner's groups
+    /// are known only from the owner's own token.
     private func admitsOwner(_ readers: RowReaders?) -> Bool {
         !owner.isEmpty && readers?.users.contains(owner) ?? true
     }

@@ -23,13 +23,15 @@ package struct RowReaders: Equatable, Sendable {
         return ordered
     }
 
-    /// Whether the user or one of the user's groups is listed. Anonymous and foreign users match only by group.
+    /// Whether the user or one of the user's groups is listed. Anonymous users and users of other applications
+    /// (``Principal/isForeign``) match only by group.
     package func include(_ principal: Principal) -> Bool {
         (!principal.isAnonymous && !principal.isForeign && users.contains(principal.user))
             || principal.groups.contains { groups.contains($0) }
     }
 
-    /// Whether this list has every user and group of `other`. Pass nil for everybody, whom no list covers.
+    /// Whether this list has every user and group of `other`. If `other` is nil, it stands for everybody, and the
+    /// result is false.
     func covers(_ other: RowReaders?) -> Bool {
         guard let other else { return false }
         return self == other || (Set(users).isSuperset(of: other.users) && Set(groups).isSuperset(of: other.groups))

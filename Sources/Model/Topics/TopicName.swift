@@ -169,7 +169,8 @@ package struct TopicFilter: Hashable, Comparable, Sendable, CustomStringConverti
         return !levels.isEmpty && covers(other.levels, isSystem: other.text.utf8.first == UInt8(ascii: "$"))
     }
 
-    /// Whether this filter, which has a wildcard, matches everything that the levels of a name or filter stand for.
+    /// Whether this filter matches every name that `other` matches. `other` contains the levels of a name or of a
+    /// filter. This filter must have a wildcard.
     func covers(_ other: [TopicLevel], isSystem: Bool) -> Bool {
         if isSystem, levels[0].isWildcard { return false }
         for (index, level) in levels.enumerated() {
