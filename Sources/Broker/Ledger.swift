@@ -17,7 +17,7 @@ package protocol Ledger: AnyObject {
     /// The oldest version of the wire format that a live member uses.
     var lowestWireVersion: UInt8 { get }
 
-    /// The last generation of a topic that was deleted; 0 if there is none.
+    /// The highest deleted generation of a topic; 0 if none was deleted.
     func deletedGeneration(of name: TopicName) -> UInt32
 
     /// Publishes messages: puts them in order and assigns their offsets. Returns one result for each message, in the
@@ -29,8 +29,8 @@ package protocol Ledger: AnyObject {
 
     /// Changes a topic's settings. The change goes through the node's sequencer, which orders all writes.
     ///
-    /// - Parameter known: the definition against which the client's permission was checked. The change is refused if the
-    ///   topic's permissions differ by now. With nil, the change is unconditional.
+    /// - Parameter known: the definition against which the client's permission was checked. The change is refused if
+    ///   the topic's permissions have changed since that check. With nil, the change is unconditional.
     func changeTopic(
         _ name: TopicName, retention: Retention?, permission: PermissionMask?, authorizedBy known: TopicDefinition?
     ) -> Result<TopicWrite, Refusal>

@@ -55,7 +55,8 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The built-in role that bypasses all role and permission mask checks.
     package static let admin = "admin"
     /// The role that Centrifugo's clients get if the node has a Centrifugo configuration file. It decides which RPC
-    /// methods they may call. Only in this role does `{sub}` stand for the name of a foreign user.
+    /// methods they may call. In this role, `{sub}` also matches the names of users of other applications
+    /// (``Principal/isForeign``). In all other roles, it does not.
     package static let centrifugo = "centrifugo"
 
     /// The default roles. A `user` can read, write, create and manage all topics except system topics, and can read the
@@ -86,7 +87,7 @@ package struct AccessPolicy: Equatable, Sendable {
     /// The first rule that matches the name of a new topic; nil if none matches.
     func rule(for name: TopicName) -> TopicRule? { topicRules.first { $0.filter.matches(name) } }
 
-    /// The reservation that applies if `principal` creates a topic. Reservations do not bind admins.
+    /// The reservation that applies if `principal` creates a topic. Reservations do not apply to admins.
     func reservation(of name: TopicName, for principal: Principal) -> TopicReservation? {
         isAdmin(principal) ? nil : reservations.first { $0.covers(name) }
     }
@@ -101,8 +102,8 @@ package struct AccessPolicy: Equatable, Sendable {
         ).preview
     }
 
-    /// Predicts the definition of a channel's topic that its application has not created yet. Returns nil if no
-    /// reservation applies.
+    /// Predicts the definition of a topic that is reserved for a Pusher or Centrifugo application, but does not exist
+    /// yet. Returns nil if no reservation applies.
     func expectedChannel(_ name: TopicName, for principal: Principal) -> TopicDefinition? {
         guard let reservation = reservation(of: name, for: principal) else { return nil }
         let rule = rule(for: name)

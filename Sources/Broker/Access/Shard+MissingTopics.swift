@@ -10,13 +10,14 @@ extension Shard {
         return denial ?? access.refusalOfMissing(name, action, for: principal)
     }
 
-    /// The definition that decides whether `principal` may subscribe to a topic before it exists; nil if only the roles
-    /// decide.
+    /// The predicted definition of a topic that does not exist yet. It decides whether `principal` may already
+    /// subscribe to the topic. The result is nil if only the roles decide.
     func expectedDefinition(of name: TopicName, for principal: Principal) -> TopicDefinition? {
         standIn(for: name, principal) ?? access.expectedDefinition(of: name, for: principal)
     }
 
-    /// The definition to check in place of a missing channel or a missing dead-letter topic; nil for other topics.
+    /// The definition against which permissions are checked if a topic does not exist. Only dead-letter topics and the
+    /// reserved topics of an application (``TopicReservation``) can have one. Otherwise, the result is nil.
     func standIn(for name: TopicName, _ principal: Principal) -> TopicDefinition? {
         guard let source = name.deadLetterSource else { return access.expectedChannel(name, for: principal) }
         return topics[source]?.definition ?? access.expectedChannel(source, for: principal)

@@ -1,9 +1,10 @@
 import Model
 
-/// Topic names that are the channels of an application. The application owns these topics, whoever creates them.
-/// Otherwise, a user could create an unused channel first, and lock the application out.
+/// The topic names that are reserved for the channels of a Pusher or Centrifugo application. The application owns these
+/// topics, no matter who creates them. Otherwise, a user could create an unused channel first, and lock the application
+/// out.
 package struct TopicReservation: Equatable, Sendable {
-    /// The owner and the only group of the topics.
+    /// The name that the reserved topics get as their owner, and also as their only group.
     let owner: String
     /// The permission mask of the topics that the application itself creates.
     let channelPermission: PermissionMask
@@ -26,7 +27,7 @@ package struct TopicReservation: Equatable, Sendable {
             && (includesDeeperLevels || !text.dropFirst(prefix.utf8.count).contains(UInt8(ascii: "/")))
     }
 
-    /// The permission mask of a new topic. The application uses the topic as a member of its group.
+    /// The permission mask of a new topic. The application gets its access through the mask's group rights.
     func permission(nodeDefault: PermissionMask) -> PermissionMask {
         PermissionMask(guest: nodeDefault.guest, owner: .all, group: PermissionMask.standard.group)
     }

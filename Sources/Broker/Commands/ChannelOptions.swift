@@ -8,7 +8,7 @@ package struct ChannelOptions: Sendable {
     ///
     /// The protocol must first verify that the client may have these rights, for example by checking a signature.
     package var grant: TopicRights = []
-    /// How a topic member is shown to the others; nil to show the session's user.
+    /// How a topic member is shown to other clients; nil to show the session's user.
     package var identity: MemberIdentity?
     package var occupancy: OccupancyOptions = []
 

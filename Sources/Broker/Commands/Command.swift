@@ -35,7 +35,8 @@ package enum Command: Sendable {
     /// request. Answered by ``Reply/authenticated(_:)``.
     indirect case assume(Principal)
     /// Sets the topics that the session watches, replacing the previous list. The session learns when each topic
-    /// becomes occupied or empty. Only subscriptions with the option ``OccupancyOptions/counted`` count.
+    /// becomes occupied or empty. A topic is occupied if it has a subscription with the option
+    /// ``OccupancyOptions/counted``.
     ///
     /// The session first gets the current count of each topic as ``Notice/presenceCount(_:_:)``, and then
     /// ``Reply/pong``. After that, it gets a notice whenever a count changes from 0 or to 0.

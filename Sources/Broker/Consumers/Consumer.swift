@@ -16,7 +16,7 @@ final class Consumer {
     }
 
     let address: ConsumerAddress
-    /// Changes only while the consumer is claiming, if the directory redirects it.
+    /// The key can change only in the state `claiming`, if the directory redirects the client to another consumer.
     var key: ConsumerKey
     /// The connection that holds the consumer, and its `open` request. It is nil for the dispatcher of a consumer
     /// group, which has no connection.
@@ -33,7 +33,8 @@ final class Consumer {
     var state: [UInt8] = []
     /// The ids of the latest sessions that held the consumer, oldest first.
     var sessions: [String] = []
-    /// The holder's rights, as the directory last heard of them; nil for a group's dispatcher.
+    /// The rights of the connection that holds the consumer, as last reported to the consumer directory; nil for a
+    /// group's dispatcher.
     var reportedPrincipal: Principal?
 
     init(
@@ -82,7 +83,8 @@ final class Consumer {
         return min(wanted, offered)
     }
 
-    /// Whether this is a group's dispatcher, and the groups have done enough work for the current input.
+    /// Whether this is a group's dispatcher, and the work limit for the current input (``Turn/groupBudget``) is used
+    /// up.
     func mustPause(_ turn: Turn) -> Bool { turn.groupBudget <= 0 && key.isGroup }
 
     /// Counts work towards ``Turn/groupBudget`` if this is a group's dispatcher.
@@ -90,7 +92,8 @@ final class Consumer {
         if key.isGroup { turn.groupBudget -= steps }
     }
 
-    /// Makes a group's dispatcher try a postponed topic again; all of them if `topic` is nil.
+    /// Makes a group's dispatcher retry a topic that it has postponed because no member could take the topic's
+    /// messages. If `topic` is nil, the dispatcher retries all postponed topics.
     func resumePostponed(_ topic: TopicName? = nil) {
         window.requeueSetAside(of: topic)
         if let topic { reader.unpark(topic) } else { reader.unparkAll() }
@@ -109,6 +112,7 @@ enum ConsumerDeadline: Hashable, CaseIterable {
     case ackTimeout
     /// A group that was full may have room now.
     case rejoin
-    /// A group retries the postponed topics that wait for more classes of members than it tracks.
+    /// A group retries some of its postponed topics. The group cannot notice when these topics can continue, because it
+    /// does not track all members that may consume them.
     case poll
 }

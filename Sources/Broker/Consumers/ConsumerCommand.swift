@@ -32,7 +32,8 @@ package enum ConsumerCommand: Sendable {
 /// How a session opens a consumer.
 package struct ConsumerOptions: Sendable {
     /// The consumer's name, 1 to 1,024 bytes. Each user has a separate namespace, so nobody can open another user's
-    /// consumer. A client that lacks the rights for a consumer of its own user gets a separate one with the same name.
+    /// consumer. If a client's token lacks the rights that the user's existing consumer needs, the client gets a
+    /// separate consumer under the same name.
     package var name: String
     /// Whether to resume an existing consumer with this name. If false, the existing consumer is discarded.
     package var resumes: Bool

@@ -12,14 +12,16 @@ enum ConsumerLimits {
     /// The maximum number of topics that a stored consumer can subscribe to. Empty topics do not count towards this
     /// limit.
     static let topics = 20_000
-    /// Filters with more levels than this are *deep*. The other filters have fewer than 200 possible shapes.
+    /// A filter with more levels than this is called *deep*. Only deep filters need a limit on their shapes (the
+    /// arrangements of their wildcards), because shorter filters have fewer than 200 possible shapes.
     static let shallowLevels = 6
-    /// The maximum number of shapes among the deep filters of one user's consumers on one event loop.
+    /// The maximum number of shapes (arrangements of wildcards) among the deep filters of one user's consumers on one
+    /// event loop.
     static let deepShapesPerUser = 64
     static let groupsPerConsumer = 100
     /// The maximum number of groups in which a user who is not an admin can have connected members.
     static let groupsPerUser = 200
-    /// How many of these groups can match the same topic.
+    /// The maximum number of one user's groups that can match the same topic.
     static let overlappingGroupsPerUser = 20
     static let membersPerGroup = 1_000
     /// The maximum size of a group member's announcement, which contains the member's roles and its token's `topics`
@@ -31,15 +33,16 @@ enum ConsumerLimits {
     /// `enqueue` commands and messages that a group assigns to it.
     static let enqueued = (count: 20_000, bytes: 16 << 20)
 
-    /// A client that lacks some rights of a consumer's last holder can resume the consumer only if it has at most this
-    /// many subscriptions. Each of them must be checked.
+    /// The maximum number of subscriptions that are checked when a client resumes a consumer with fewer rights than the
+    /// previous client had. If the consumer has more subscriptions, that client cannot resume it.
     static let checkedSubscriptions = 1_000
     /// The maximum number of deliveries that a consumer can have in flight.
     static let window = 1_000
     /// How many messages a consumer may load from the log in addition to those in flight. Further messages remain in
     /// the log.
     static let readAhead = 256
-    /// How many messages a group reads at once after it had to free them. It may have to free most of them again.
+    /// How many messages a group reads from the log at once, after it has freed them to save memory. The number is
+    /// small, because the group may have to free most of them again.
     static let reloadedMessages = 16
     /// A consumer stops reading when its deliveries in memory reach this size.
     static let windowBytes = 4 << 20

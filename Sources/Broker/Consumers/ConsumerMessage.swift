@@ -17,10 +17,11 @@ package enum DirectoryMessage: Sendable {
     case save(ConsumerKey, ConsumerAddress, ConsumerSnapshot)
     /// Detaches the consumer from its connection, or cancels `open`. A nil value leaves the stored value unchanged.
     case close(ConsumerKey, ConsumerAddress, ConsumerSnapshot?, expiry: Duration?, keepsWill: Bool)
-    /// Reports that the holder has logged in again, with other rights.
+    /// Reports that the connection that holds the consumer has logged in again, and now has different rights.
     case rightsChanged(ConsumerKey, ConsumerAddress, Principal)
 
-    /// Answers `open` if the client must use its separate consumer (see ``ConsumerRights/separateKey(for:)``).
+    /// Answers `open` if the client must use a separate consumer instead of the one that it asked for (see
+    /// ``ConsumerRights/separateKey(for:)``).
     case redirected(to: ConsumerKey, OpenRequest)
     /// Answers `open`. The directory then records which connection holds the consumer, and sends `saved` when that
     /// record is replicated.
@@ -64,7 +65,7 @@ package enum ConsumerMessage: Sendable {
         let origin: Origin
         let number: UInt64
         /// When the asking node began to open the consumer; nil if it only wants to read the record. If two nodes try
-        /// to open a consumer concurrently, the later attempt wins.
+        /// to open a consumer concurrently, the later attempt wins, unless one client has more rights than the other.
         let opensAt: WallTime?
         /// The rights of the client that opens the consumer; nil if there is no client, or if a node runs an earlier
         /// build.

@@ -16,8 +16,9 @@ struct ConsumerReader {
     private struct Backlog {
         /// The consumer has read everything up to this local sequence number.
         var after: UInt64
-        /// The generation of the topic with whose catch-up buffer this reader is registered; nil for none. The backlog
-        /// of a removed subscription can outlive its topic.
+        /// The reader may be registered with the topic's catch-up buffer. This value is the topic's generation at the
+        /// time of registration; nil if the reader is not registered. The generation is needed because the backlog of a
+        /// removed subscription can still exist after its topic was deleted.
         var bufferedGeneration: UInt32?
 
         func isBuffered(in topic: TopicState) -> Bool { bufferedGeneration == topic.definition.generation }
@@ -35,7 +36,7 @@ struct ConsumerReader {
     private var running: (id: ReadID, purpose: Purpose)?
     /// Until when a resumed consumer waits for missing messages to be replicated from its previous node to this node.
     private(set) var waitsUntil = MonotonicTime.zero
-    /// This node's sequence number when the consumer was opened.
+    /// This node's local sequence number when the consumer was opened.
     private(set) var openedAfter: UInt64 = 0
 
     init(keepsCursors: Bool) { self.keepsCursors = keepsCursors }
@@ -85,7 +86,8 @@ struct ConsumerReader {
         if turns.remove(topic) { parked.append(topic) }
     }
 
-    /// Moves the cursor back to before a message that has left the window undelivered, and parks its topic.
+    /// Moves the cursor back to before a message that was removed from the delivery window without being delivered. The
+    /// topic is not read again until ``unpark(_:)`` or ``unparkAll()`` is called.
     mutating func rewind(before delivery: PendingDelivery) {
         let topic = delivery.topic
         cursors[topic]?.rewind(delivery.partition, before: delivery.offset)

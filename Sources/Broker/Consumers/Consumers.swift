@@ -115,7 +115,7 @@ package struct Consumers {
                 dispatcher.window.requeue(delivery.id.number)
             }
         }
-        // Other members than before may now be able to take the messages of postponed topics.
+        // The members have changed, so the group may now have a member that can take the messages of a postponed topic.
         dispatcher.resumePostponed()
         return dispatcher
     }

@@ -42,14 +42,16 @@ struct DeliveryWindow {
 
     var hasQueued: Bool { !queue.isEmpty }
 
-    /// Whether the window has room to send another delivery. A group decides this for each user: ``hasRoom(for:)``.
+    /// Whether the window has room to send another delivery. Always true for a group's dispatcher, which checks each
+    /// user separately with ``hasRoom(for:)``.
     var isOpen: Bool { shares != nil || deliveries.count - queue.count < size }
 
     /// How many more messages the consumer may read. The value is negative if a page from the log has overfilled the
     /// window.
     var room: Int {
         var room = size + ConsumerLimits.readAhead - deliveries.count
-        // A group must be able to read for its free members, whatever is in flight or set aside.
+        // A group must be able to read new messages for the members that have room, no matter how many messages are in
+        // flight to other members or set aside.
         if let shares { room = max(room, 2 * ConsumerLimits.readAhead - (deliveries.count - shares.count)) }
         return bytes - (shares?.bytes ?? 0) < ConsumerLimits.windowBytes ? room : min(0, room)
     }
@@ -88,7 +90,7 @@ struct DeliveryWindow {
         deliveries[number]!.markSent(until: deadline, to: member, of: user)
         let size = deliveries[number]!.size
         if let user { shares?.add(bytes: size, to: user) }
-        // A member never sends a message twice: its group does that.
+        // Free a message that a group has assigned. If it must be sent again, the group's dispatcher does that.
         if deliveries[number]!.assignment != nil { deliveries[number]!.item = nil }
         nextTimeout = min(nextTimeout, deadline)
     }
@@ -164,10 +166,11 @@ struct DeliveryWindow {
         for id in aside.removeAll(of: topic).sorted(by: { $0.serial > $1.serial }) { enqueue(id) }
     }
 
-    /// If too much is set aside, removes waiting deliveries of one topic. The caller must read them again later.
+    /// If the deliveries that are set aside exceed their limit, removes waiting deliveries of one topic. The caller
+    /// must read them again later.
     ///
-    /// If possible, this removes only deliveries that no member has ever had. They are the newest of their topic, so
-    /// reading them again repeats no other message.
+    /// If possible, this removes only deliveries that were never assigned to a member. They are the newest of their
+    /// topic, so reading them again repeats no other message.
     mutating func removeExcess() -> [PendingDelivery]? {
         guard aside.isOverfull else { return nil }
         let fresh = aside.largest { !deliveries[$0.number]!.wasAssigned }
@@ -217,7 +220,8 @@ struct DeliveryWindow {
     }
 
     mutating func load(_ item: Sequenced, for subscriptions: [ConsumerSubscription], into number: UInt16) {
-        // The delivery may have been set aside during the read. Its size must not change while it is there.
+        // The delivery may have been set aside during the read. Do not load it then, because the size of a delivery
+        // must not change while it is set aside.
         guard !aside.contains(deliveries[number]!.topic) else { return }
         bytes += item.record.payloadCount - deliveries[number]!.size
         deliveries[number]!.item = item

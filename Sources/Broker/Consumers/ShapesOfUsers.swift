@@ -1,6 +1,7 @@
 import Model
 
-/// The shapes (see ``SessionWildcards``) of the deep filters that each user's consumers have on one event loop.
+/// Counts the shapes of the filters that each user's consumers have on one event loop. A filter's *shape* says which of
+/// its levels are wildcards. Only filters with more than ``ConsumerLimits/shallowLevels`` levels count.
 ///
 /// Each message is matched against the filters of all consumers, and each shape adds a path to that search. A limit for
 /// each connection is not enough, because a user can open many connections.
@@ -29,7 +30,8 @@ struct ShapesOfUsers {
         if users[user]!.isEmpty { users[user] = nil }
     }
 
-    /// Returns nil for a filter that does not count. Groups have their own limits.
+    /// Returns nil for a filter that does not count towards the limit: it has no wildcard, has few levels, or belongs
+    /// to a group. Groups have their own limits.
     private static func entry(_ filter: TopicFilter, _ key: ConsumerKey) -> (user: [UInt8], shape: String)? {
         guard filter.exact == nil, case .exclusive(let user, _) = key,
             filter.text.utf8.count(where: { $0 == UInt8(ascii: "/") }) >= ConsumerLimits.shallowLevels

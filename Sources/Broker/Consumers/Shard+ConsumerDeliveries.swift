@@ -19,7 +19,8 @@ extension Shard {
         let timeout = consumer.window.nextTimeout
         var budget = settings.topicsPerTurn
         var hasResumed: Bool
-        // Postponed topics go first. Otherwise, a busy topic could take all the room that a member ever has.
+        // Postponed topics go first. Otherwise, a busy topic could fill a group member's window whenever it has room,
+        // and the postponed topics would wait forever.
         resumeReadyTopics(of: consumer)
         repeat {
             while !consumer.mustPause(turn), let delivery = consumer.window.next, send(delivery, of: consumer, &turn) {

@@ -63,7 +63,8 @@ package struct Occupancy {
         to new: OccupancyOptions, _ turn: inout Turn
     ) {
         let (added, removed) = (new.subtracting(old), old.subtracting(new))
-        // Members are announced at once, and a topic must be occupied before its first member joins.
+        // A subscription with `observesUsers` can belong to a topic member, and members are announced at once. So
+        // announce the count at once too: clients must see the topic as occupied before its first member joins.
         if added.contains(.counted) { add(1, to: name, from: address, isUrgent: new.contains(.observesUsers), &turn) }
         if removed.contains(.counted) { add(-1, to: name, from: address, isUrgent: false, &turn) }
         if added.contains(.observesCount) { countObservers[name].append(connection) }

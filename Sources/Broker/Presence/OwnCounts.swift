@@ -2,8 +2,9 @@ import Model
 
 /// Counts an event loop's subscriptions to each topic, and announces the counts to all nodes at a limited rate.
 ///
-/// Above the rate, only the latest count of a topic is announced. If a topic gets subscribers and loses all of them
-/// before its turn comes, nothing is announced. So every waiting topic has subscribers or an earlier announcement.
+/// Above the rate, topics wait in a queue, and only the latest count of each is announced. If a topic gets its first
+/// subscribers and loses all of them while it waits, it leaves the queue without an announcement. So the queue is
+/// bounded: each topic in it has subscribers, or has a count that was announced earlier.
 struct OwnCounts {
     private let loop: String
     private var counts: [TopicName: Int] = [:]

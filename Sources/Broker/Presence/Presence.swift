@@ -29,8 +29,9 @@ package struct Presence {
     private var typingStarts: [ConnectionID: TokenBucket] = [:]
     /// How often clients have changed their presence.
     private var rates = PresenceRates()
-    /// The departures of members that are not announced yet. When a member joins, one of them is announced at once. So
-    /// the loop's entries never exceed its peak number of members.
+    /// The departures of members that are not announced yet. Whenever a member joins, one waiting departure is
+    /// announced at once. So the number of entries that this loop has announced never exceeds the highest number of
+    /// members that it has had.
     private var departures: PacedQueue<PresenceKey>
     private var occupancy: Occupancy
 
@@ -82,7 +83,7 @@ package struct Presence {
         if !channel.occupancy.contains(.observesUsers) { observers[name].append(connection) }
         guard options == .member else { return }
         counts.add(to: connection, user: participant.user)
-        // If the connection has just left this topic, the observers must learn that first.
+        // If the connection has just left this topic, announce that departure before the new join.
         let key = PresenceKey(.member, in: name, connection: participant.session)
         if let departed = departures.remove(key) ? key : departures.removeOldest() {
             turn.emit(.announce([.remove(departed)]))

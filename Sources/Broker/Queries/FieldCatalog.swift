@@ -12,8 +12,8 @@ package struct FieldCatalog: Sendable {
     /// The maximum total size of the keys in one path, in bytes. The limit bounds memory use, because each field name
     /// repeats the keys of its parents.
     ///
-    /// The limit is also low enough that `streamSafe` never alters a key. So the stored keys are identical to the keys
-    /// in the messages.
+    /// The limit is also low enough that `streamSafe`, which splits very long runs of combining marks, never alters a
+    /// key. So the stored keys are identical to the keys in the messages.
     private static let pathLimit = 256
 
     /// What was found at one path.

@@ -43,7 +43,8 @@ extension SQLParser {
                 mayBeOther: qualifier == nil && (hasOthers[mention.scope] || isAlias(path, from: mention.scope)))
             if !owners.isEmpty, seen.insert(reference).inserted { references.append(reference) }
         }
-        // `_meta.*` inserts text at its end. Those empty ranges must come before a name that starts at the same byte.
+        // The expansion of `_meta.*` inserts fields with edits whose ranges are empty. Sort by the end of the range
+        // too, so that these edits come before the edit of a name that starts at the same byte.
         edits.sort { ($0.range.lowerBound, $0.range.upperBound) < ($1.range.lowerBound, $1.range.upperBound) }
         return (found, references, edits)
     }

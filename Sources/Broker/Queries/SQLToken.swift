@@ -47,7 +47,8 @@ struct SQLToken {
 
 /// Splits an SQL text into tokens in the same way as SQLite. Comments and spaces are skipped.
 ///
-/// Every difference from SQLite's `tokenize.c` lets a client hide text from the checks of a statement.
+/// The rules must match SQLite's `tokenize.c` exactly. Any difference would let a client hide text from the checks of a
+/// statement.
 struct SQLScanner {
     private let text: [UInt8]
     private var position = 0
@@ -93,7 +94,8 @@ struct SQLScanner {
         case UInt8(ascii: "?"): scanToken(.parameter) { Self.isDigit($0) }
         case UInt8(ascii: ":"), UInt8(ascii: "@"), UInt8(ascii: "$"), UInt8(ascii: "#"):
             scanToken(.parameter) { Self.isInWord($0) }
-            // SQLite would read the parentheses and any quotes in them as a part of the name (a Tcl variable).
+            // Refuse `(` directly after a parameter's name. SQLite would read the parentheses, and any quotes in them,
+            // as a part of the name (the syntax of a Tcl variable).
             guard byte() != UInt8(ascii: "(") else {
                 throw SQLError(sentence: "the \"(\" at byte \(position) must not follow a parameter")
             }

@@ -95,7 +95,8 @@ extension Shard {
         let principal = sessions[sessionIndex].principal
         let hidesMessages = query.topics.contains { $0.kind == .table || $0.name.text == ScheduleReport.topic }
         guard hidesMessages, !access.isAdmin(principal) else { return nil }
-        // The query still selects rows with the rights of the token that started it.
+        // The query still selects rows with the rights of the token that started it. So it may continue only if the
+        // session's current token can read all of those rows too.
         if let viewer = query.viewer, principal.readsAllRows(of: viewer) { return nil }
         return .queryWrong("your new token may not read everything that the query reads: run the query again")
     }
@@ -152,7 +153,7 @@ extension Shard {
 }
 
 extension Principal {
-    /// Whether every list of a row's readers that includes `other` also includes this principal.
+    /// Whether this principal may read every row that `other` may read, no matter which readers the row lists.
     fileprivate func readsAllRows(of other: Principal) -> Bool {
         let hasName = other.isAnonymous || (user == other.user && isForeign == other.isForeign)
         return hasName && (groups == other.groups || Set(groups).isSuperset(of: other.groups))

@@ -6,7 +6,7 @@ package struct Peers {
     package private(set) var runs: Set<Origin> = []
     /// Living nodes that cannot be reached. Their clients get no requests or group messages.
     private(set) var unreachable = UnreachableNodes()
-    /// The nodes (as id and epoch) that have stopped or restarted. No more messages are expected from these epochs.
+    /// The replication progress for the records that nodes wrote before they stopped or restarted.
     package private(set) var ended = EndedRuns()
     /// When each node went down or became unreachable. Omits nodes that this node has never reached.
     private(set) var lostSince: [NodeID: WallTime] = [:]

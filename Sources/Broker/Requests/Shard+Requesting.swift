@@ -8,7 +8,8 @@ extension Shard {
         let (connection, principal) = (sessions[sessionIndex].connection, sessions[sessionIndex].principal)
         do throws(Refusal) {
             guard let topic = find(command.topic, &turn) else {
-                // Every user may learn that the cluster has no translator, so that SQLatte can report it.
+                // Every user may learn that no service translates questions into SQL, so that the SQLatte protocol can
+                // report this to its clients.
                 if command.topic == .translations { throw .topicUnknown(command.topic) }
                 throw refusalOfMissing(command.topic, .write, for: principal)
             }

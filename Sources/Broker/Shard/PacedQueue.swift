@@ -4,7 +4,8 @@ import Model
 enum PacedWork {
     /// Announcing the subscriber counts of ordinary topics.
     case ordinaryCounts
-    /// Announcing the subscriber counts of system topics. Anonymous clients cannot delay these.
+    /// Announcing the subscriber counts of system topics. These counts have their own queue, so that anonymous clients
+    /// cannot delay them.
     case systemCounts
     /// Announcing that topic members have left.
     case departures
@@ -13,8 +14,9 @@ enum PacedWork {
     /// Sending subscriber counts to the clients that observe them.
     case countNotices
 
-    /// How many announcements of one kind a node makes per second, on all its event loops together. The control plane
-    /// handles announcements on the same thread as replication, and sends them to peers ahead of records.
+    /// How many announcements of one kind a node makes per second, on all its event loops together. Without a limit,
+    /// announcements could delay replication: the node handles both on the same thread, and sends announcements to
+    /// peers ahead of records.
     private static let announcementsPerSecond = 20_000
     /// How many subscriber counts one event loop sends to clients per second.
     private static let noticesPerSecond = 20_000
@@ -25,7 +27,8 @@ enum PacedWork {
 }
 
 /// Limits the rate of one kind of work. Below the rate, work is done at once. Above it, elements wait in order, and an
-/// element that is already waiting is not added again. The owner must bound the number of different elements.
+/// element that is already waiting is not added again. The code that uses the queue must bound the number of different
+/// elements.
 struct PacedQueue<Element: Hashable> {
     /// How much work can be done at once after a quiet period.
     private static var burst: Int { 2_000 }

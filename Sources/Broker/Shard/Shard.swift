@@ -103,7 +103,8 @@ package final class Shard {
         indirect case consumerGroup(ConsumerKey)
         indirect case directory(DirectoryDeadline)
         case topicWork
-        /// A round of ``TopicConfirmations`` begins, probes the peers again, or ends.
+        /// It is time to begin or end a round of ``TopicConfirmations``, or to ask the peers again for their
+        /// confirmation.
         case topicConfirmations
         /// It is time to renew the requests for trace events (``TraceOrder``), and to report missing messages.
         case traces

@@ -22,7 +22,7 @@ package struct ShardCounters: Equatable, Sendable {
         case excesses
         /// Connections closed because they did not authenticate.
         case unauthenticated
-        /// How often a consumer group was suspended, because its users had no memory left for positions.
+        /// How often a consumer group was suspended, because its users had reached their memory limit for cursors.
         case groupSuspensions
     }
 

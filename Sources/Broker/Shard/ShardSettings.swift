@@ -158,11 +158,11 @@ package struct ShardSettings: Sendable {
     /// The maximum total size of the stored consumers' records, in bytes; default 256 MiB. Every node keeps the records
     /// in memory.
     package var consumerBytes = 256 << 20
-    /// The size of the messages that the consumer groups of one user keep on one event loop, in bytes; default 32 MiB.
-    /// Further messages are read from the log when a member has room for them.
+    /// The maximum size of the messages that the consumer groups of one user keep on one event loop, in bytes; default
+    /// 32 MiB. Further messages are read from the log when a member has room for them.
     package var consumerGroupMessageBytes = 32 << 20
-    /// The size of the positions that the consumer groups of one user keep on one event loop, in bytes; default 64 MiB.
-    /// Further large groups are suspended.
+    /// The maximum memory for the cursors that the consumer groups of one user keep on one event loop, in bytes;
+    /// default 64 MiB. At the limit, further groups are suspended, except those with few cursors.
     package var consumerGroupPositionBytes = 64 << 20
     /// The permission mask of a new topic if its creator specifies none. By default, every user can read and publish,
     /// and the owner can do everything.

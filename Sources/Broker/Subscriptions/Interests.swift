@@ -7,8 +7,9 @@ package struct Interests {
     private var interests: [TopicFilter: Interest] = [:]
     /// Announcements that are not confirmed yet.
     private var announcements: [InterestID: Announcement] = [:]
-    /// The filters that have no subscriptions left, but that the other nodes still forward. When a filter is added, one
-    /// of them is withdrawn at once. So the loop's filters never exceed the peak number of filters in use.
+    /// The filters that have no subscriptions left, but that the other nodes still forward. Whenever a new filter is
+    /// added, one unused filter is withdrawn at once. So the number of forwarded filters never exceeds the highest
+    /// number that this loop has had in use at one time.
     private var unused: PacedQueue<TopicFilter>
 
     /// The state of one topic filter: the number of subscriptions that use it, and whether the other nodes have

@@ -118,8 +118,8 @@ extension Shard {
         presence.changeOccupancy(
             task.filter, of: task.connection, at: sessions[sessionIndex].address, from: old, to: task.channel.occupancy,
             &turn)
-        // A topic that the session may not read counts as missing. Otherwise, the limit on cursors would show that the
-        // topic exists.
+        // Treat a topic that the session may not read like a topic that does not exist. Otherwise, a client could find
+        // out that the topic exists by testing whether its cursor counts towards the limit on cursor entries.
         var pending: [TopicName: Cursor] = [:]
         if task.filter.exact == nil, let cursors = task.since?.cursors {
             pending = cursors.filter { task.filter.matches($0.key) && readable($0.key, sessionIndex) == nil }

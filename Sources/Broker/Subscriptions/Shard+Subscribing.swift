@@ -169,7 +169,8 @@ extension Shard {
         }
         let topic = try findOrCreate(name, toDo: action, defaults: channel.topicDefaults, sessionIndex, &turn)
         guard let refusal = readRefusal(sessionIndex, topic) else { return }
-        // Name the same action as for a missing topic. Otherwise, the text would show that the topic exists.
+        // The refusal must name the same action as the refusal for a topic that does not exist. Otherwise, its text
+        // would reveal that the topic exists.
         throw action == .consume ? consumeRefusal(sessionIndex, topic) ?? refusal : refusal
     }
 

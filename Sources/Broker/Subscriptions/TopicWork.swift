@@ -133,7 +133,7 @@ struct TopicWork {
 
     // MARK: Wildcard activations
 
-    /// The wildcard subscription of a session that is becoming live. A session has at most one at a time.
+    /// The wildcard subscription that is being activated for a session. A session has at most one at a time.
     subscript(activationOf connection: ConnectionID) -> WildcardActivation? {
         _read { yield activations[connection] }
         _modify { yield &activations[connection] }

@@ -33,8 +33,8 @@ struct RowMessage {
         }
         let isObject = view.kind == .object
         let id = isObject ? view["id"].flatMap(Self.identifier) : nil
-        // A row from a database is always stored whole. There, "type", "id" and "attributes" may be ordinary column
-        // names.
+        // A row from a database is always stored whole. In such a row, "type", "id" and "attributes" may be ordinary
+        // column names.
         let isWrapped =
             !publish.isFromDatabase && isObject && id != nil && view["attributes"] != nil
             && view.members().allSatisfy {

@@ -276,7 +276,8 @@ extension Shard {
         if !access.isAdmin(principal), defaultOwner != principal.user,
             let refusal = refusalOfCreatingForOther(create, preview, principal)
         {
-            // Clients that create a topic unless it exists rely on `topicExists`. It is only for the topic's users.
+            // Some clients always try to create their topic, and expect `topicExists` if it is already there. Reveal
+            // this only to clients that may read or write the topic.
             guard let existing = topics[create.name]?.definition else { return refusal }
             let mayUse = [AccessAction.read, .write].contains {
                 access.refusal(of: $0, on: create.name, existing, for: principal) == nil
@@ -299,8 +300,9 @@ extension Shard {
         return nil
     }
 
-    /// Checks the creation of a topic that the configuration gives to another owner. The creator gets no more than a
-    /// first publish would give it: a stream with the configured settings, to which it may publish.
+    /// Checks a request to create a topic for which the configuration names another user as the owner. The client may
+    /// create only what a first publish would create: a stream with the configured settings. The client must also be
+    /// allowed to publish to that stream.
     private func refusalOfCreatingForOther(
         _ create: Command.CreateTopic, _ preview: TopicDefinition, _ principal: Principal
     ) -> Refusal? {

@@ -3,19 +3,24 @@ import Model
 /// Defers the reply to a topic's creation, change or deletion until the reachable peers have confirmed it.
 ///
 /// Every node writes to the registry without asking the others, so a concurrent write on a peer can override a write on
-/// this node. A client must not be told that it has a private topic if somebody else's creation or mask has won.
+/// this node. A client must not be told that it has a private topic if another client's concurrent creation or change
+/// of permissions has won.
 ///
-/// A write is confirmed when every reachable peer has it, and this node has every registry record that the peer wrote
-/// before. From then on, all nodes check permissions against the write, and no concurrent write can still arrive.
+/// A write is confirmed when every reachable peer has it, and this node has every registry record that those peers
+/// wrote before they received it. From then on, all nodes check permissions against the write, and no concurrent write
+/// can still arrive.
 ///
-/// One round of probes runs at a time. It confirms all writes that were made before it began.
+/// The node asks its peers for confirmation with *probes* (``RegistryProbe``), in rounds. One round runs at a time, and
+/// confirms all writes that were made before the round began.
 struct TopicConfirmations {
     private var round: Round?
     /// The writes that were made after the current round began.
     private var waiting: [Write] = []
-    /// The last unanswered write of each connection to each topic. A connection may override its own writes.
+    /// For each connection and topic, the latest write that has not been answered yet. If a connection overrides its
+    /// own earlier write, that is not a conflict.
     private var latest: [Key: Write] = [:]
-    /// For keys of `latest`: the sequence number up to which another client has overridden the connection's writes.
+    /// For each connection and topic in `latest`: another client has overridden the connection's writes up to this
+    /// local sequence number.
     private var overriddenThrough: [Key: UInt64] = [:]
     /// The peers that did not confirm a round in time, and until when rounds do not wait for them.
     private var lagging: [NodeID: MonotonicTime] = [:]
@@ -55,7 +60,8 @@ struct TopicConfirmations {
         /// The position of this node's last registry record when the round began.
         let position: UInt64
         let deadline: MonotonicTime
-        /// The peers that have not confirmed the round. The value is nil until the peer reports that it has `position`.
+        /// The peers that have not confirmed the round. A peer's value is nil until the peer reports that it has this
+        /// node's registry records up to `position`.
         var unconfirmed: [NodeID: RegistryProgress?]
         var interval = probeInterval.lowerBound
     }
@@ -84,10 +90,11 @@ struct TopicConfirmations {
         if self.round?.unconfirmed.values.contains(nil) == false { turn.schedule(.topicConfirmations, at: .zero) }
     }
 
-    /// Stops waiting for a peer whose build may be too old for the probe.
+    /// Handles a probe that could not be delivered. Stops waiting for the peer if its build may be too old to read
+    /// probes.
     ///
-    /// A probe is also lost if the queue to the peer is full. Any client can fill that queue, so the round goes on if
-    /// all nodes can read probes.
+    /// If all nodes can read probes, the round keeps waiting. The probe may have been lost because the queue to the
+    /// peer is full. Any client can fill that queue, so a full queue must not be a way to skip the confirmation.
     mutating func lost(_ probe: RegistryProbe, lowestWireVersion: UInt8, _ turn: inout Turn) {
         guard let round, probe.id == round.id, lowestWireVersion < WireVersions.topicConfirmations else { return }
         self.round?.unconfirmed[probe.peer] = nil
@@ -129,7 +136,8 @@ struct TopicConfirmations {
         if case .topicDestroyed = write.reply { return nil }
         guard isOverridden || !last.isInEffect(in: actual) else { return nil }
         let name = write.topic.definition.name
-        // A retry would get `topicExists` too, and clients that create a topic unless it exists expect that code.
+        // Refuse an overridden creation with `topicExists`. A retry would get the same error, and clients that always
+        // try to create their topic expect it.
         if case .topicCreated = write.reply, actual != nil { return .topicExists(name) }
         return .changedConcurrently(name)
     }
@@ -169,7 +177,8 @@ package struct RegistryProbe: Equatable, Sendable {
 
     /// The answer of the node that owns `ledger`.
     func answer(from ledger: any Ledger) -> RegistryProgress {
-        // The order matters: the position must include all that this node wrote before it had the sender's records.
+        // Check for the sender's records first, and read this node's position afterwards. That position then covers
+        // everything that this node wrote before it received the sender's records.
         let isCaughtUp = ledger.registryPosition(of: id.origin) >= position
         return RegistryProgress(
             probe: self, isCaughtUp: isCaughtUp, origin: ledger.origin,

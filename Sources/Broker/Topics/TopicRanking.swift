@@ -18,8 +18,8 @@ package struct TopicRanking: Sendable {
     /// The number of messages published to each topic when it was first sampled. The rate is calculated from the
     /// increase since then.
     private var baselines: [TopicName: (published: Double, time: MonotonicTime)] = [:]
-    /// The best topics so far, highest value first. Topics with equal values stay in the order in which they were
-    /// added.
+    /// The highest-ranking topics so far, highest value first. Topics with equal values stay in the order in which they
+    /// were added.
     package private(set) var entries: [Entry] = []
     /// How many topics were compared.
     package private(set) var total = 0

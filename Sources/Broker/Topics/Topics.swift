@@ -137,8 +137,8 @@ package struct Topics {
 
     /// Keeps a message for the topic's readers, if there are any.
     ///
-    /// If all buffers together exceed their limit, they are all emptied. The buffers of busy topics refill at once, so
-    /// a reader that has stopped cannot keep the others from catching up.
+    /// If all buffers together exceed their limit, they are all emptied. This frees the memory held for readers that
+    /// have stalled. The other readers can still catch up, because the buffers of busy topics refill at once.
     mutating func appendToRecent(_ item: Sequenced, of topic: TopicIndex, within settings: ShardSettings) {
         guard self[topic].hasReaders else { return }
         bufferedBytes += self[topic].appendToRecent(item, within: settings)

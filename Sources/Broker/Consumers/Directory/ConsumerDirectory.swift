@@ -7,8 +7,9 @@ import Model
 /// consumer is open on one of these nodes, that node first takes the consumer away from its holder. That node then
 /// answers with the final record.
 ///
-/// A client that lacks the rights for a consumer (``ConsumerRights``) leaves it untouched, and is redirected to a
-/// separate consumer. A refusal would lock a client out of its MQTT client id when its rights are reduced.
+/// If a client lacks the rights for a consumer (``ConsumerRights``), the directory leaves that consumer untouched and
+/// redirects the client to a separate consumer. If the directory refused instead, an MQTT client whose rights were
+/// reduced could no longer use its client id.
 struct ConsumerDirectory {
     /// The event loop that runs the directory.
     static let loop = 0
@@ -21,8 +22,9 @@ struct ConsumerDirectory {
     /// How many inquiries from other nodes about one consumer can wait for an answer. Further inquiries are rejected:
     /// their answer has `isTaken` set.
     private static let inquiryLimit = 64
-    /// A user with more debt than this cannot create stored consumers. A new consumer is small when it is opened, but
-    /// can be large when it is closed, and closing cannot be refused.
+    /// A user cannot create stored consumers while the user's debt in the ``WriteBudget`` takes longer than this to pay
+    /// off. The limit is needed because a new consumer is cheap to open, but its record can be large when it is closed,
+    /// and closing cannot be refused.
     private static let creationDebtLimit: Duration = .seconds(10)
     private static let contention = "another connection is opening the same consumer"
 
@@ -39,8 +41,8 @@ struct ConsumerDirectory {
     /// The users who have connected members in each group.
     private var usersOfGroups: [ConsumerKey: [String]] = [:]
     private var reviews = ReviewQueue()
-    /// The budget for opening and closing consumers. Saves have their own, so that busy consumers do not keep others
-    /// from reconnecting.
+    /// The budget for opening and closing consumers. Saves have a separate budget, so that a user's busy consumers do
+    /// not keep the user's other clients from reconnecting.
     private var openBudget = WriteBudget()
     private var saveBudget = WriteBudget()
     /// Pending writes. When a write is replicated, the consumer's holder must be notified.
@@ -121,11 +123,12 @@ struct ConsumerDirectory {
 
     // MARK: Rights
 
-    /// Notes that a holder has gained rights. If it has lost any, the consumer keeps the rights that it had, because
-    /// its subscriptions may need them.
+    /// Records the new rights of the connection that holds a consumer. If the connection has lost any rights, the
+    /// record keeps the old rights, because the consumer's subscriptions may need them.
     ///
-    /// A separate consumer keeps its rights too. Only clients with exactly these rights can reach it, so more rights
-    /// would lock all of them out.
+    /// The rights of a separate consumer (``ConsumerRights/separateKey(for:)``) never change. Only clients with exactly
+    /// its original rights are redirected to it. If the consumer required more rights, none of those clients could open
+    /// it.
     mutating func rightsChanged(_ key: ConsumerKey, _ address: ConsumerAddress, to rights: ConsumerRights) {
         guard let holder = holders[key], holder.address == address, rights.separateKey(for: key) != nil,
             holder.record.rights.map(rights.includes) == true
@@ -138,7 +141,8 @@ struct ConsumerDirectory {
         holders[key]?.record ?? table[key].flatMap { $0.status == .ended ? nil : $0 }
     }
 
-    /// Whether a client must use its separate consumer: it has one already, or it may not open the consumer `record`.
+    /// Whether a client must be redirected to a separate consumer. This is the case if a separate consumer for the
+    /// client's rights already exists, or if the client may not open the consumer that `record` describes.
     private func mustRedirect(_ key: ConsumerKey, _ request: DirectoryMessage.OpenRequest, _ record: ConsumerRecord?)
         -> Bool
     {
@@ -250,8 +254,8 @@ struct ConsumerDirectory {
 
     /// Returns why there is no room for a record; nil if there is room.
     ///
-    /// If a group's record does not fit into the quota of its user, the record moves to another user in the group.
-    /// Otherwise, one member without room could keep the group from starting or saving.
+    /// A group's record counts towards the quota of one user. If that quota is full, the record is charged to another
+    /// user in the group. Otherwise, one user with a full quota could keep the group from starting or saving.
     private func findRoom(for record: inout ConsumerRecord, isAdmin: Bool) -> Refusal? {
         guard let refusal = table.refusal(of: record, isAdmin: isAdmin) else { return nil }
         var moved = record

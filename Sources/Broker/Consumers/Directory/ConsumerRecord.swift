@@ -56,8 +56,8 @@ package struct ConsumerRecord: Sendable {
     var expiry: Duration
     var will: StoredWill?
     var snapshot = ConsumerSnapshot()
-    /// The rights of the last holder; nil for a group, and in records of earlier builds. They are encoded after the
-    /// record, where earlier builds ignore them.
+    /// The rights of the last connection that held the consumer; nil for a group, and in records that earlier builds
+    /// wrote. The rights are encoded after all other fields, so that earlier builds ignore them.
     var rights: ConsumerRights?
 
     /// The approximate size in bytes.

@@ -2,16 +2,20 @@ import Model
 
 /// The `topics` claim of a client that opens a consumer.
 ///
-/// A user can give a narrowed token to a device or program that she trusts less. A consumer remembers the claim of its
-/// last holder, so that such a token cannot read, take over or discard it. Roles and groups do not count: they change
-/// for the user as a whole, and such a change must not cost her the messages that wait in her consumers.
+/// A user can give a less trusted device or program a token whose `topics` claim restricts its rights. Such a token
+/// must not be able to read, take over or discard the user's other consumers. So each consumer remembers the claim of
+/// the last connection that held it.
 ///
-/// The claim stays encoded, because a client that reconnects nearly always has the same one.
+/// Roles and groups are not remembered. They change for all of a user's clients, and such a change must not make the
+/// user lose the messages that wait in the user's consumers.
+///
+/// The claim is kept in encoded form. A client that reconnects nearly always has the same claim, so comparing the bytes
+/// is usually enough.
 struct ConsumerRights: Equatable, Sendable {
     /// Empty if the token has no claim.
     let encoded: [UInt8]
 
-    /// Whether these rights allow everything that `other` allows with consumers.
+    /// Whether these rights allow all reading, writing and consuming that `other` allows.
     func includes(_ other: ConsumerRights) -> Bool {
         if self == other || encoded.isEmpty { return true }
         guard let own = claim(), let other = other.claim() else { return false }
@@ -23,8 +27,9 @@ struct ConsumerRights: Equatable, Sendable {
 
     /// Whether a client with these rights may resume, take over or discard a consumer.
     ///
-    /// It may if it has all rights of the last holder. Otherwise, it must have the rights that the consumer's
-    /// subscriptions and will need. That check uses the stored subscriptions, so it fails if there are none.
+    /// The client may do so if it has all rights of the last connection that held the consumer. Otherwise, it must have
+    /// the rights that are needed for the consumer's subscriptions and for its will message. This second check uses the
+    /// stored subscriptions, so it fails if none are stored.
     func allowsOpening(_ record: ConsumerRecord) -> Bool {
         // Records of earlier builds contain no rights.
         guard let rights = record.rights, !includes(rights) else { return true }
@@ -43,7 +48,8 @@ struct ConsumerRights: Equatable, Sendable {
     }
 
     /// The key of the separate consumer that a client gets if it may not open the consumer `key`. Only clients with
-    /// exactly these rights use it. Returns nil if `key` belongs to a group, or is already such a key.
+    /// exactly these rights use it. Returns nil if `key` belongs to a group, or to a consumer that is already a
+    /// separate one.
     func separateKey(for key: ConsumerKey) -> ConsumerKey? {
         // This byte never occurs in UTF-8, so no client can choose the resulting name.
         let separator: UInt8 = 0xFF

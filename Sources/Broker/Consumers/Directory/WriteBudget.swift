@@ -10,7 +10,8 @@ struct WriteBudget {
     private static let bytesPerSecond = 4 << 20
     /// The size of the bucket, as the time that it takes to fill.
     private static let burst: Duration = .seconds(4)
-    /// Full buckets are forgotten when there are this many, or twice as many as after the last cleanup.
+    /// Full buckets are removed when the number of buckets reaches a threshold. The threshold is twice the number that
+    /// remained after the last cleanup, but at least this value.
     private static let cleanupMinimum = 64
 
     /// When each user's bucket will be full again.

@@ -83,10 +83,12 @@ struct ConsumerGroup {
     /// Balances messages across the members. It prefers no node, so that members on all nodes get a share.
     private var loads = LoadBalancer<Load>(home: NodeID(rawValue: 0))
     private var paused = ArrivalList<String>()
-    /// The postponed topics that wait for a busy member, by the ``SharingMember/rights`` of that member.
+    /// The topics that are postponed until a member that may consume them has room. Each key is the
+    /// ``SharingMember/rights`` of such a member.
     private var waiting: [Int: ArrivalList<TopicName>] = [:]
-    /// The postponed topics with more classes of members than ``waiting`` records. A timer resumes them, because the
-    /// recorded members may never have room again.
+    /// The postponed topics for which ``waiting`` may not list every member that could consume them, because the
+    /// members have too many different rights. A timer retries these topics, because the listed members may never have
+    /// room again.
     private var polled = ArrivalList<TopicName>()
     /// The dispatcher, if this loop runs it.
     private(set) var dispatcher: ConsumerID?
@@ -196,7 +198,8 @@ struct ConsumerGroup {
 
     // MARK: Postponed topics
 
-    /// Members with equal rights form one class. A postponed topic waits for at most this many classes of members.
+    /// Members with equal rights form one class. When a topic is postponed, the group tracks which classes may consume
+    /// it, but at most this many.
     private static let awaitedRights = 8
 
     var hasWaitingTopics: Bool { !waiting.isEmpty }
@@ -228,7 +231,8 @@ struct ConsumerGroup {
         for rights in Array(waiting.keys) { waiting[rights].remove(topic) }
     }
 
-    /// Removes and returns the topics whose wait is over: one for each kind of member that has room again.
+    /// Removes and returns the postponed topics that can continue. Members with equal rights form one class. For each
+    /// class in which a member has room again, the result contains one topic.
     mutating func removeReadyTopics(avoiding nodes: Set<NodeID>, where hasRoom: (String) -> Bool) -> [TopicName] {
         var ready: [Int: TopicName] = [:]
         for (name, member) in members where ready[member.rights] == nil {

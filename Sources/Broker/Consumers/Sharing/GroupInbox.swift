@@ -1,24 +1,26 @@
 import DequeModule
 import Model
 
-/// The messages between the dispatchers and the members of consumer groups that an event loop has yet to process.
+/// An event loop's queue of the messages that the dispatchers and the members of consumer groups send to each other.
 ///
-/// Each of these messages can cause the next one. Without pauses, the loop would not check its sockets until all groups
-/// had delivered their backlogs.
+/// Processing one of these messages can add another to the queue, so the loop pauses regularly. Without pauses, the
+/// loop would not check its sockets until all groups had delivered their backlogs.
 ///
 /// A full inbox loses no published message, because a dispatcher keeps each delivery until a member has completed it.
 package struct GroupInbox {
     /// What the inbox has done with a message.
     package enum Outcome {
         case queued
-        /// There is no room for a message to a member. The caller must send this answer to the dispatcher, which then
+        /// The inbox has no room for a message to a member. The caller must send `answer` to the dispatcher, which then
         /// tries again after a short pause.
         case declined(answer: PeerMessage, node: NodeID, loop: Int)
-        /// There is no room for a member's answer. The dispatcher delivers its message again after the ack timeout.
+        /// The inbox has no room for a member's answer. The dispatcher delivers the unanswered message again after the
+        /// ack timeout.
         case dropped
     }
 
-    /// The maximum number of messages. Those to members may use only half of this, so that there is room for answers.
+    /// The maximum number of messages. Messages to members are declined once the inbox is half full, so that there is
+    /// room for the members' answers.
     private let countLimit: Int
     /// Messages to members are declined once their payloads have reached this size, in bytes.
     private let byteLimit: Int

@@ -1,20 +1,21 @@
-/// Counts the memory of the dispatchers on one event loop, for each user.
+/// Counts how much memory the dispatchers of consumer groups use on one event loop, for each user.
 ///
-/// A dispatcher counts for one of the users in its group, and moves to another one if that user reaches a limit. So a
-/// user without room cannot slow down a group that she shares with others.
+/// A dispatcher's memory is charged to one of the users in its group. If that user reaches a limit, the memory is
+/// charged to another user in the group. So a user who is at a limit cannot slow down a group that has other users.
 struct GroupMemory {
     /// Amounts of memory, in bytes.
     struct Usage: Equatable {
-        /// The positions in topics.
+        /// The memory for the dispatchers' read positions (cursors) in topics.
         var positions = 0
-        /// The messages that are waiting or in flight.
+        /// The memory for the messages that are waiting or in flight.
         var messages = 0
     }
 
-    /// The approximate size of the position in one topic, in bytes.
+    /// The approximate size of a dispatcher's read position (cursor) in one topic, in bytes.
     static let positionBytes = 256
-    /// A group may always use the limit on positions divided by this number. The number is above
-    /// ``ConsumerLimits/groupsPerUser``, so a user's small groups together stay below the limit.
+    /// A group is *small* if its cursors use at most 1/256 of the user's memory limit for cursors. A small group is
+    /// never suspended. The divisor is greater than ``ConsumerLimits/groupsPerUser``, so all of a user's small groups
+    /// together stay below the limit.
     private static let smallGroupDivisor = 256
 
     /// `user` is nil if no limit applies to the dispatcher.
@@ -28,7 +29,8 @@ struct GroupMemory {
         }
     }
 
-    /// Lets a dispatcher count for the user with the most room; for nobody if there are no candidates.
+    /// Charges a dispatcher's memory to the user among `candidates` who has the most room. If there are no candidates,
+    /// nobody is charged.
     mutating func assign(_ id: ConsumerID, toOneOf candidates: [String], limit: Usage) {
         let usage = remove(id)
         func rank(_ user: String) -> (Int, Int, String) {
@@ -64,8 +66,10 @@ struct GroupMemory {
         return users[user]?.messages ?? 0 > limit.messages
     }
 
-    /// Whether a dispatcher must close. Its own positions do not count, so the user is still at the limit afterwards,
-    /// and the dispatcher does not open again at once.
+    /// Whether a dispatcher must close because its user's cursors use too much memory.
+    ///
+    /// The check ignores the dispatcher's own cursors. So the user is still at the limit after the dispatcher has
+    /// closed, and the dispatcher does not open again at once.
     func exceedsPositions(_ id: ConsumerID, limit: Usage) -> Bool {
         guard let (user, own) = dispatchers[id], let user, own.positions > limit.positions / Self.smallGroupDivisor
         else { return false }

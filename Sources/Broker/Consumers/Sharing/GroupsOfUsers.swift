@@ -2,8 +2,9 @@ import Model
 
 /// The consumer groups in which each user has members, on any node.
 ///
-/// Each group keeps a position in every topic that it matches, and dispatches every message of these topics. The limit
-/// on overlapping groups therefore bounds what one user can add to the cost of a topic or a message.
+/// Each group keeps a position in every topic that it matches, and dispatches every message of these topics. So only a
+/// limited number of one user's groups may match the same topic. This bounds the work that the user can cause for each
+/// topic and each message.
 struct GroupsOfUsers {
     private var members: [String: (user: String, group: ConsumerKey)] = [:]
     private var users: [String: [ConsumerKey: (pattern: Pattern, memberCount: Int)]] = [:]
@@ -33,7 +34,8 @@ struct GroupsOfUsers {
             return shorter.count == longer.count || longer[shorter.count] == rest
         }
 
-        /// An upper bound for how many of the filters can match one topic that this filter matches.
+        /// An upper bound for how many of `patterns` can match the same topic. Only topics that match this filter are
+        /// considered.
         func countOfOverlapping(_ patterns: [Pattern]) -> Int {
             var (wildcards, names) = (0, [Pattern: Int]())
             for other in patterns where other.overlaps(self) {
@@ -51,7 +53,8 @@ struct GroupsOfUsers {
         }
         let (new, limit) = (Pattern(group), ConsumerLimits.overlappingGroupsPerUser)
         let all = own.values.map(\.pattern) + [new]
-        // Check the existing wildcards too. One that is over the limit could not rejoin after its member reconnects.
+        // Also check the user's existing wildcard groups. If the new group pushed one of them over the limit, that
+        // group's member could not rejoin it after reconnecting.
         let isOver =
             new.countOfOverlapping(all) > limit
             || all.contains { !$0.isExact && $0.overlaps(new) && $0.countOfOverlapping(all) > limit }

@@ -1,8 +1,10 @@
 import Model
 
-/// The deliveries that a group has taken out of its queue, so that they do not block other topics.
+/// The deliveries that no member of a consumer group can take now. The group has taken them out of its queue, so that
+/// they do not block the messages of other topics.
 struct SetAsideDeliveries {
-    /// The limit on the total weight: 256 small messages, or 2 MiB.
+    /// The limit on the total weight of the deliveries: 2 MiB. A delivery's weight is its size, but at least 8 KiB, so
+    /// at most 256 deliveries fit.
     private static let limit = ConsumerLimits.windowBytes / 2
 
     private var topics: [TopicName: (ids: [PendingDelivery.ID], weight: Int)] = [:]

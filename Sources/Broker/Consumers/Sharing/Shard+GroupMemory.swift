@@ -1,7 +1,7 @@
 import Model
 
-// The limits on the memory that the groups of one user take on this event loop. At either limit, the messages stay in
-// the log.
+// Enforces two limits on the memory that the consumer groups of one user take on this event loop: one for messages, and
+// one for cursors. Reaching a limit loses no messages, because they stay in the log.
 
 extension Shard {
     private var groupMemoryLimit: GroupMemory.Usage {
@@ -14,13 +14,13 @@ extension Shard {
         return (total.positions, total.messages)
     }
 
-    /// The users for whom a group's memory can count; none if an admin is a member.
+    /// The users to whom a group's memory can be charged; none if an admin is a member.
     private func limitedUsers(of key: ConsumerKey) -> [String] {
         guard let group = consumers.groups[key], !group.hasMember(where: access.isAdmin) else { return [] }
         return group.counts.userNames
     }
 
-    /// Chooses the user for whom a dispatcher's memory counts.
+    /// Chooses the user to whom a dispatcher's memory is charged.
     func assignMemory(of dispatcher: Consumer) {
         let (users, limit) = (limitedUsers(of: dispatcher.key), groupMemoryLimit)
         consumers.groupMemory.assign(dispatcher.id, toOneOf: users, limit: limit)
@@ -45,7 +45,7 @@ extension Shard {
         consumers.groupMemory.exceedsPositions(dispatcher.id, limit: groupMemoryLimit)
     }
 
-    /// Closes a dispatcher if none of the users in its group has room for its positions.
+    /// Closes a dispatcher if none of the users in its group has enough memory left for the dispatcher's cursors.
     func suspendIfOverLimit(_ dispatcher: Consumer, _ turn: inout Turn) {
         assignMemory(of: dispatcher)
         guard exceedsPositions(dispatcher) else { return limitMemory(of: dispatcher, &turn) }

@@ -143,7 +143,8 @@ extension Shard {
     /// Gives a dispatcher's next delivery to a member. Returns false if it must wait.
     func dispatch(_ delivery: PendingDelivery, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
         guard let topic = topics.index(of: delivery.topic) else { return false }
-        // If the group has gone back in the topic, it reads this message from the log again.
+        // If the group's cursor was moved back to before this message, drop the delivery. The group will read the
+        // message from the log again.
         if dispatcher.key.isWildcardGroup, dispatcher.reader.isBehind(in: delivery.topic),
             !dispatcher.reader.hasRead(delivery.offset, of: delivery.partition, in: delivery.topic)
         {
@@ -180,7 +181,8 @@ extension Shard {
         return true
     }
 
-    /// Whether a topic's messages would keep free members waiting, because none of those members may consume the topic.
+    /// Whether a topic's messages would block the group's queue: some members have room for messages, but none of them
+    /// may consume this topic.
     private func blocksOthers(_ topic: TopicIndex, of dispatcher: Consumer) -> Bool {
         dispatcher.key.isWildcardGroup && hasFreeMember(in: dispatcher, where: { _ in true })
             && !hasFreeMember(in: dispatcher, where: mayShare(topic))
@@ -192,18 +194,20 @@ extension Shard {
         } ?? false
     }
 
-    /// Sets a dispatcher's next delivery aside. What does not fit there is read from the log again later.
+    /// Takes a dispatcher's next delivery out of the queue and sets it aside. If too many deliveries are set aside,
+    /// some are dropped and read from the log again later.
     private func setNextAside(of dispatcher: Consumer, _ turn: inout Turn) {
         dispatcher.window.setNextAside()
         while let excess = dispatcher.window.removeExcess() {
             for delivery in excess { dispatcher.reader.rewind(before: delivery) }
             dispatcher.saves.noteProgress(&turn)
-            // The search for the excess costs about as much as this many assignments.
+            // Finding the deliveries to drop costs about as much as assigning 32 messages.
             dispatcher.count(steps: 32, &turn)
         }
     }
 
-    /// Parks a topic's backlog if its messages would only be set aside. Returns whether it did.
+    /// Stops reading a topic's backlog for now, if the group could not dispatch the messages and would have to set them
+    /// aside. Returns whether reading was stopped.
     func postponeBacklog(_ topic: TopicIndex, of dispatcher: Consumer, _ turn: inout Turn) -> Bool {
         let name = topics[topic].name
         guard dispatcher.window.hasSetAside(name) || blocksOthers(topic, of: dispatcher) else { return false }

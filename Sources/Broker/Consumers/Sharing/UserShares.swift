@@ -1,15 +1,15 @@
 /// Decides how many deliveries each user in a group may have in flight.
 ///
-/// Every user has a small share that does not depend on other users. So no number of users who never acknowledge can
-/// stop the group for the others. Beyond that share, the users compete for the group's window.
+/// Every user has a small share that does not depend on other users. So even a large number of users who never
+/// acknowledge cannot block the other users. Beyond that share, the users compete for the group's window.
 struct UserShares {
     private typealias Share = (count: Int, bytes: Int)
 
     /// A user below both of these amounts always gets another delivery, even if the window is full.
     private static let guaranteed: Share = (count: 8, bytes: 256 << 10)
 
-    /// In a group on a wildcard, a user can take at most half of the room that the other users leave. The users of such
-    /// a group may be working on unrelated topics.
+    /// Whether the group's filter has a wildcard. The users of such a group may be working on unrelated topics. So each
+    /// user can take at most half of the room that the other users leave free in the window.
     private let isWildcard: Bool
     private var users: [String: Share] = [:]
     private(set) var count = 0
