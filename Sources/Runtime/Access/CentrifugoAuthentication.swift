@@ -19,7 +19,7 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
         let node = node.value
         if settings.usesRoles, node.ignoresTokens {
             // This node has no authentication, so it cannot verify the token. If anonymous clients are admins anyway, a
-            // forged token gives no extra rights. Then use the token's claims unverified, so that an existing
+            // forged token gives no extra rights. In that case, use the token's claims unverified, so that an existing
             // Centrifugo application runs unchanged.
             let parts = token.utf8.split(separator: UInt8(ascii: "."), maxSplits: 3)
             return node.anonymousRole == AccessPolicy.admin && parts.count == 3 ? base64URLDecode(parts[1]) : nil
@@ -39,7 +39,8 @@ final class CentrifugoAuthentication: CentrifugoAuthority {
         let node = node.value
         let commonRoles = node.anonymousRole.map { [$0] } ?? []
         guard settings.usesRoles else {
-            // If the node's own keys verify the token, it is a Roost token, and its claim `topics` must restrict it.
+            // A token that was verified with the node's own keys is a Roost token. Its claim `topics` must then limit
+            // the topics that the client may use.
             var narrowing: TopicNarrowing?
             if let claims, configuration.connectionTokens.keys.isEmpty {
                 narrowing = try TokenClaims(claims).narrowing()

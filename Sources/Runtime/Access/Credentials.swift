@@ -49,8 +49,9 @@ package struct Authentication: Sendable {
         anonymous = anonymousRole.map { Principal(user: "", roles: [$0]) }
     }
 
-    /// Whether the node ignores tokens. It does so if no authentication is configured, because many clients send a
-    /// token even to a server that needs none. All clients are then anonymous.
+    /// Whether the node ignores tokens and treats all clients as anonymous. It does so if no authentication is
+    /// configured. The tokens are ignored rather than refused, because many clients send a token even to a server that
+    /// needs none.
     package var ignoresTokens: Bool { anonymousRole != nil && !verifier.canVerify }
 
     /// Authenticates a token that a client sends after the connection was opened.

@@ -89,8 +89,8 @@ package struct TokenVerifier: Sendable {
                 }
                 return (key, algorithm)
             }
-            // No key has the token's `kid`. If the keys for this algorithm are identified by `kid`, refuse the token.
-            // If none of them has a `kid`, ignore the token's `kid` and continue.
+            // No key has the token's `kid`. If any key for this algorithm has a `kid` of its own, refuse the token.
+            // Otherwise, ignore the token's `kid` and continue.
             guard !keys.contains(where: { $0.identifier != nil && $0.allows(algorithm) }) else {
                 throw .authenticationFailed("the token's kid is unknown")
             }

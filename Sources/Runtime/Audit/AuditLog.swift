@@ -86,8 +86,8 @@ package final class AuditLog: Sendable {
         let (result, isNew) = ledger.sequence(from: nil) { sequencer, batch in
             let isNew = sequencer.registry.topic(.audit) == nil
             if isNew {
-                // Let the topic's own permissions allow reading for everybody, so that access depends only on the
-                // user's roles.
+                // A reader needs permission from both the topic and a role. Let the topic allow everybody to read, so
+                // that only the user's roles decide.
                 let settings = TopicSettings(
                     retention: Self.retention,
                     permission: PermissionMask(guest: [.peek, .read], owner: .all, group: [.peek, .read]))

@@ -10,8 +10,8 @@ package struct CentrifugoConfiguration: Sendable {
     private(set) var subscriptionTokens = TokenRules()
     /// The key for the server API; nil if the API uses the node's own authentication.
     private(set) var apiKey: String?
-    /// Whether the API always reports errors with an HTTP error status. If false, errors have the status 200 unless the
-    /// request asks for an error status.
+    /// Whether the API always reports errors with an HTTP error status. If false, the API sends errors with the status
+    /// 200, except to requests that explicitly ask for an error status.
     private(set) var usesErrorStatus = false
 
     /// What makes a token valid.
@@ -24,7 +24,7 @@ package struct CentrifugoConfiguration: Sendable {
 
     package init() {}
 
-    /// - Parameter allowsWeakSecrets: whether secrets may be short enough to be guessed.
+    /// - Parameter allowsWeakSecrets: whether to accept secrets that are so short that an attacker could guess them.
     init(_ reader: SettingReader, allowsWeakSecrets: Bool) throws(ConfigurationError) {
         let level = try reader.value(.centrifugoAck, expected: "accepted, stored or replicated") { text in
             text == "none" ? nil : Acknowledgement(rawValue: text)

@@ -8,8 +8,8 @@ package enum ConfigurationError: Error, Equatable, Sendable, CustomStringConvert
     case fileUnreadable(path: String, reason: String)
     /// The file is not valid YAML, or not structured as expected.
     case fileInvalid(path: String, reason: String)
-    /// The node would listen on an address that other machines can reach, without authentication or without a cluster
-    /// key.
+    /// The node would listen on an address that other machines can reach, but the address is not protected:
+    /// authentication or a cluster key is missing.
     case unprotected(key: String, address: String, missing: String)
     /// A missing setting that another setting requires.
     case missing(key: String, because: String)

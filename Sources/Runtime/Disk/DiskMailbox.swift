@@ -70,7 +70,7 @@ package final class DiskMailbox<Element: Sendable>: @unchecked Sendable {
         /// Never wakes the consumer. The element is picked up with the next urgent element, or at the consumer's next
         /// deadline.
         case sometime
-        /// Wakes the consumer, unless it is due to wake up soon anyway.
+        /// Wakes the consumer, unless the consumer is about to wake up anyway.
         case soon
         /// More urgent than ``soon``: wakes the consumer even if the consumer has chosen to sleep through elements with
         /// the urgency ``soon``.

@@ -15,7 +15,7 @@ struct LogLoop: ~Copyable {
     var scrubAt: MonotonicTime
     var passStartedAt: MonotonicTime
     private var notifiedDurable: UInt64
-    /// The local sequence number of the newest written record for which a publisher awaits the sync.
+    /// The local sequence number of the newest written record whose publisher waits until the record is synced.
     private var awaitedThrough: UInt64 = 0
     private var isStalled = false
     private var stallCause = StorageError.full
@@ -106,8 +106,8 @@ struct LogLoop: ~Copyable {
         if nextWriteAt > now { next = min(next, nextWriteAt) } else { nextWriteAt = .distantFuture }
         if isStalled, !pending.isEmpty { next = min(next, retryAt) }
         if let syncStartedAt, !isSlow, !hasFailed { next = min(next, syncStartedAt + settings.slowSyncLimit) }
-        // A sync is overdue only if the previous sync is still running. In that case no timer is needed, because the
-        // end of the previous sync wakes the thread.
+        // If `syncAt` has passed, the next sync is waiting for the previous one, which is still running. No timer is
+        // needed then, because the end of the previous sync wakes the thread.
         return syncAt > now ? min(next, syncAt) : next
     }
 
@@ -139,8 +139,8 @@ struct LogLoop: ~Copyable {
             return
         }
         let now = clocks().monotonic
-        // If the batch was collected before this write, its records may already have waited for `writeDelay`. Subtract
-        // that time from the sync delay.
+        // If this write was delayed to collect more records, they may already have waited for as long as `writeDelay`.
+        // Subtract that time from the sync delay.
         let waited = nextWriteAt <= now ? settings.writeDelay : .zero
         nextWriteAt = now + settings.writeDelay
         syncAt = min(syncAt, now + max(.zero, settings.syncDelay - waited))
@@ -279,7 +279,8 @@ struct LogLoop: ~Copyable {
         surveys = waiting
     }
 
-    /// Starts reads one at a time until an urgent command arrives. Reads that need no disk access are answered at once.
+    /// Starts the queued reads one at a time, and stops when an urgent command arrives. Reads that need no disk access
+    /// are answered at once.
     private mutating func answerReads(unless hasUrgentCommand: () -> Bool) {
         reads.retry(appended: log.appendedThrough, repaired: log.repairVersion, isStalled: isStalled || hasFailed)
         while let read = reads.next() {
@@ -333,8 +334,8 @@ struct LogLoop: ~Copyable {
         case .page(.success(nil), let read, let reply): answer(read, isRetry: true, reply)
         case .page(.failure(let error), _, let reply): reply(.failure(error))
         case .scan(.success(let buffer), let scan, let reply):
-            // More records may have been queued during the disk read. Queue the scan again, so that it sees them if it
-            // reaches the end of the log.
+            // More records may have been queued during the disk read. Queue the scan again instead of answering it now,
+            // so that a scan that reaches the end of the log includes those records.
             reads.resume(.journal(scan, reply, buffer))
         case .scan(.failure(let error), _, let reply): reply(.failure(error))
         case .scrub(let result): completeScrub(result)

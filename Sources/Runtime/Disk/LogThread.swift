@@ -44,8 +44,8 @@ package final class LogThread: Sendable {
         /// than writing the record.
         package var writeDelay: Duration = .milliseconds(25)
         /// The longest time between the arrival of a record and its sync. Default 50 ms. The delay applies only if no
-        /// publisher is waiting for the sync, as for messages published with `accepted`. Syncing each of these messages
-        /// separately would cost more than all other work.
+        /// publisher is waiting for the sync, which is the case for messages published with `accepted`. Syncing each of
+        /// these messages separately would cost more than all other work.
         package var syncDelay: Duration = .milliseconds(50)
         /// How long a sync may take before the node refuses publishes. Must be shorter than the timeout of a publish
         /// that waits for `stored`. Default 3 s.
@@ -176,7 +176,8 @@ package final class LogThread: Sendable {
         mailbox.put(.statistics(topics, reply))
     }
 
-    /// Reads the records that one `Origin` (one process of a node) has written. `reply` is called on the log thread.
+    /// Reads the records that were written by one `Origin`, that is, by one process of a node. `reply` is called on the
+    /// log thread.
     package func scan(_ scan: JournalRead, reply: @escaping @Sendable (Result<JournalChunk, StorageError>) -> Void) {
         mailbox.put(.scan(scan, reply))
     }

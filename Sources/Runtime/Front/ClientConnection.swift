@@ -20,8 +20,8 @@ class ClientConnection: ChannelInboundHandler {
     /// The client's address, if known.
     let address: NetworkAddress?
     var outbound = Outbound(descriptor: nil)
-    /// Output for a slow client that did not fit into the normal output queue (`outbound`), and is sent after that
-    /// queue. The connection counts as congested until the whole backlog is written.
+    /// The output that did not fit into the normal output queue (`outbound`) because the client is slow. It is sent
+    /// after that queue. The connection counts as congested until the whole backlog is written.
     var backlog: Backlog?
     /// The number of presence and typing events written since the connection became congested.
     var unreadPresenceEvents = 0
@@ -68,8 +68,8 @@ class ClientConnection: ChannelInboundHandler {
         self.opening = nil
         permit = loop.removePermit(of: context.channel)
         if !opening.isSecure { outbound = Outbound(descriptor: descriptor(of: context)) }
-        // Opening the session sends a first notice to the client. The upgrade response (`greeting`) must come before
-        // that notice. The closure runs before the notice is sent, so queue the response there.
+        // `loop.open` sends a first notice to the client, and the upgrade response (`greeting`) must come before that
+        // notice. So queue the response in the closure, which `loop.open` calls before it sends the notice.
         let connection = loop.open(
             { connection in
                 self.connection = connection
@@ -86,8 +86,8 @@ class ClientConnection: ChannelInboundHandler {
         submitDialectRequests(requests.map { (connection, $0) })
     }
 
-    /// Sends the output that was held back while the connection opened. Call it when the first reply has arrived or the
-    /// connection ends.
+    /// Sends the output that was held back while the connection opened. Call it when the broker has answered the
+    /// client's initial requests, or when the connection ends.
     func releaseOutput() {
         guard isOutputHeld else { return }
         isOutputHeld = false

@@ -24,8 +24,8 @@ class DuplexConnection: ClientConnection {
     /// Timer for steps that the protocol adapter has scheduled.
     private var dueTimer: DueTimer?
     private var isPausedByDialect = false
-    /// Whether reading from this client is paused because too many replies to other clients are waiting to be
-    /// forwarded. See ``QueuedReplies``.
+    /// Whether the node has paused reading from this client. The node does so if this client answers the requests of
+    /// other clients, and too many replies are waiting to be forwarded. See ``QueuedReplies``.
     private(set) var awaitsControlPlane = false
     /// The token that the node issued when the client logged in with a password; nil if the client sent no password.
     private var loginToken: String?
@@ -50,7 +50,8 @@ class DuplexConnection: ClientConnection {
         if loop.queuedReplies.isFull, loop.queuedReplies.bytes > replyBytes { awaitControlPlane() }
     }
 
-    /// Submits the requests, and charges the messages that caused no request to the rate limit.
+    /// Submits the requests. Messages from the client that caused no request (`noOps`) count towards the rate limit
+    /// too.
     func submit(_ requests: inout [(connection: ConnectionID, request: Request)], charging noOps: inout NoOpMessages) {
         if let connection {
             for _ in 0..<noOps.takeCharges() { requests.append((connection, Self.rateLimitCharge)) }
@@ -122,8 +123,8 @@ class DuplexConnection: ClientConnection {
     }
 
     /// A request that does nothing but use up one unit of the connection's rate limit. A connection can have additional
-    /// sessions (``BranchID``). For each of their requests, this request is submitted on the main session, so that one
-    /// limit covers the whole connection.
+    /// sessions (``BranchID``). For each request on an additional session, the connection also submits
+    /// `rateLimitCharge` on the main session. The main session's limit thus covers the whole connection.
     private static let rateLimitCharge = Request(
         reference: RequestReference(id: nil, method: "", wantsReply: false), command: .ping)
 

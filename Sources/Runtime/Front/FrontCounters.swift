@@ -50,9 +50,11 @@ package struct FrontCounters: Equatable, Sendable {
         case webhooksDropped
         /// Webhook requests that failed.
         case webhookFailures
-        /// Messages for members of consumer groups that went back to their group, because the loop had no room.
+        /// Messages that this loop returned to their consumer group instead of delivering them to a member, because the
+        /// loop's ``GroupInbox`` was full.
         case groupMessagesDeclined
-        /// Answers from members of consumer groups that were dropped, because the loop had no room.
+        /// Answers that this loop received from members of consumer groups but dropped, because the loop's
+        /// ``GroupInbox`` was full.
         case groupAnswersDropped
     }
 

@@ -156,8 +156,8 @@ package struct MessageRate {
     /// Starts a new measuring interval. The oldest interval no longer counts towards the rate.
     package mutating func mark(at now: MonotonicTime) { marks = (marks.later, Mark(count: count, time: now)) }
 
-    /// The client's rate in messages per second. The count is divided by at least one second. Otherwise, the first
-    /// message of a client that has just connected could give a rate of thousands per second.
+    /// The client's rate in messages per second. A measuring period shorter than one second counts as one second.
+    /// Otherwise, the first message of a client that has just connected could give a rate of thousands per second.
     package func perSecond(at now: MonotonicTime) -> Double {
         Double(count - marks.earlier.count) / max(1, (now - marks.earlier.time) / .seconds(1))
     }

@@ -69,8 +69,8 @@ package final class FrontLoop {
     /// A full `groupInbox` is not logged again before this time.
     private var nextGroupInboxWarning = MonotonicTime.zero
     private var presenceInbox = PresenceInbox()
-    /// Connections that have postponed some of their input must wait until this time before they process more of it.
-    /// NIO reads the sockets only when no task is due, so all these connections must pause at the same time.
+    /// The earliest time at which any connection may continue to process the input that it has postponed. NIO reads the
+    /// sockets only when no task is due, so all connections with postponed input must pause at the same time.
     var postponedInputResumes = NIODeadline.distantPast
     private var wakeUp: (at: MonotonicTime, timer: Scheduled<Void>)?
     private var pinging: RepeatedTask?
@@ -503,8 +503,9 @@ package final class FrontLoop {
         shard.advance(to: settings.clock(), into: &effects)
         executeEffects()
         guard shard.nextDeadline <= settings.clock().monotonic + DeliveryTurn.pause else { return }
-        // More work is already due. Run it after a pause, so that the loop polls its sockets first; a timer would fire
-        // before that poll. Setting the wakeup time to zero prevents other code from starting a timer during the pause.
+        // More work is already due. Run it after a pause, so that the loop polls its sockets first. An ordinary timer
+        // would not do, because it would fire before the poll. Setting the wakeup time to zero prevents other code from
+        // starting a timer during the pause.
         wakeUp?.timer.cancel()
         wakeUp?.at = .zero
         pause.then { if !self.isStopping { self.advance() } }
@@ -597,8 +598,8 @@ package final class FrontLoop {
     /// Stops delivering queue group messages to a connection. Returns whether it has no unacknowledged messages left.
     func stopGroupDeliveries(to connection: ConnectionID) -> Bool { shard.stopGroupDeliveries(to: connection) }
 
-    /// A client that is moved to another node is told to reconnect after a random delay of at most this length. The
-    /// delay keeps the clients from all reconnecting at once.
+    /// When the node moves a client to another node, it tells the client to reconnect after a random delay. This is the
+    /// longest such delay. The delay keeps the clients from all reconnecting at once.
     private static let moveSpread: Duration = .milliseconds(500)
 
     /// Number of unanswered requests on a connection.

@@ -162,8 +162,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
                     passToHTTP(ready)
                     return refuse(problem)
                 } else if let bytes = head.bytesWithoutUpgrade {
-                    // Remove the `Upgrade` header: the HTTP decoder would treat everything after this request as
-                    // another protocol.
+                    // The request has an `Upgrade` header, but is served as normal HTTP. Remove the header. Otherwise
+                    // the HTTP decoder would treat everything after this request as another protocol.
                     passToHTTP(ready)
                     ready = 0
                     held.moveReaderIndex(forwardBy: count)
@@ -213,8 +213,8 @@ final class HTTPRelay: ChannelInboundHandler, RemovableChannelHandler {
         stream?.receive(bytes)
     }
 
-    /// Finishes one read from the socket. Normally the HTTP handlers ask for the next read. If they got no bytes this
-    /// time, they will not ask, so the relay starts the next read itself.
+    /// Finishes one read from the socket. Normally, the HTTP handlers then ask for the next read. If they got no bytes
+    /// this time, they will not ask, so the relay starts the next read itself.
     private func completeRead() {
         switch stage {
         case .upgradeWaiting, .over: break

@@ -19,8 +19,9 @@ final class LoopPause {
     func then(_ work: @escaping () -> Void) {
         waiting.append(work)
         guard waiting.count == 1 else { return }
-        // Start the pause two tasks later. The current task may still schedule a flush, and the pause must start after
-        // that flush. Otherwise the pause could end during the flush, before the loop has polled its sockets.
+        // The current task may still schedule a flush, and the pause must start after that flush. The two nested calls
+        // of `execute` put the start of the pause behind the flush in the loop's task queue. If the pause started
+        // earlier, it could end during the flush, before the loop has polled its sockets.
         let tasks = eventLoop.assumeIsolated()
         tasks.execute {
             tasks.execute { tasks.scheduleTask(in: DeliveryTurn.pause.timeAmount) { self.end() } }

@@ -36,7 +36,7 @@ final class Sniffer: ChannelInboundHandler, RemovableChannelHandler {
 
     func handlerAdded(context: ChannelHandlerContext) { timeout = loop.headTimeouts.start(for: context.channel) }
 
-    /// Gives the client the full time for its request head again, unless that time is over.
+    /// Restarts the timeout for the client's request head. Does nothing if the timeout has already expired.
     func restartTimeout() { timeout = timeout.flatMap(loop.headTimeouts.restart) }
 
     private func cancelTimeout() {

@@ -12,8 +12,9 @@ final class WebSocketConnection: DuplexConnection {
     private var isUnauthenticated: Bool
     /// Bytes of messages received before authentication.
     private var unauthenticatedBytes = 0
-    /// Input that is processed later, because this connection has reached its decompression limit
-    /// (``inflatedPerTurn``), or has sent many messages without effect (``NoOpMessages``).
+    /// Input that is postponed to let other connections run. This happens when the connection has reached its
+    /// decompression limit (``inflatedPerTurn``), or when the client has sent many messages that give the broker no
+    /// work (``NoOpMessages``).
     private var postponed: [UInt8] = []
     /// The latest ping received while the connection was congested.
     private var waitingPing: [UInt8]?

@@ -27,8 +27,8 @@ extension RESTEndpoint {
             let isOver = page.next == nil
             let next = ConnectionID(index: page.next ?? 0, generation: 0)
             position = ConnectionNumber(loop: isOver ? position.loop + 1 : position.loop, connection: next)
-            // Stop before the end of this event loop's connections: the page is full, or the request has checked as
-            // many connections as it may. The client can continue from `next`.
+            // The event loop ends its list early if the page is full, or if it has examined the maximum number of
+            // connections. In that case, stop here; the client can continue from `next`.
             if !isOver { break }
         }
         let next = position.loop < ports.count ? position.description : nil

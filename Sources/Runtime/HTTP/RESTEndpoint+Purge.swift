@@ -3,8 +3,8 @@ import Hummingbird
 import HummingbirdCore
 import JSON
 
-/// `POST /api/v1/cluster/purge`: frees the memory that the names of deleted topics use. Every node then keeps only a
-/// short hash of each name.
+/// `POST /api/v1/cluster/purge`: frees the memory that is used for the names of deleted topics. Every node then keeps
+/// only a short hash of each name.
 extension RESTEndpoint {
     func purge(_ request: Request, _ context: RoostContext) async throws -> Response {
         let count = try await recording(AuditedAction(.purgeTopics, on: "$cluster"), request, context) {

@@ -51,7 +51,8 @@ extension RESTEndpoint {
             body, id: Self.newScheduleID, creator: creator, at: settings.clock().wall)
         let action = AuditedAction(.changeSchedule, on: found.id, "\(found.name), now \(schedule.id)")
         let created = try await recording(action, request, context) {
-            // Check the requester too. Otherwise, an admin's token could escape its claim `topics` through the owner.
+            // Check the requester's rights as well as the owner's. Otherwise, an admin whose token is limited to
+            // certain topics could reach other topics by changing another user's schedule.
             if let refusal = await refusal(of: schedule, to: principal, context) { throw refusal }
             if let refusal = await refusal(of: schedule, to: creator, context) { throw refusal }
             return try await services.replaceSchedule(found.id, by: schedule).get()

@@ -282,8 +282,8 @@ package final class ControlDriver: Sendable {
         if isLate { wake() }
     }
 
-    /// Combines consecutive changes of interest (needed topics) into one input, and does the same for presence. This
-    /// matters because a client may subscribe to thousands of topics at once.
+    /// Combines consecutive changes to the set of subscribed topics (the *interest*) into one input. Does the same for
+    /// consecutive presence changes. This matters because a client may subscribe to thousands of topics at once.
     private static func merged(_ inputs: [ControlPlane.Input]) -> [ControlPlane.Input] {
         guard inputs.count > 1 else { return inputs }
         var merged: [ControlPlane.Input] = []

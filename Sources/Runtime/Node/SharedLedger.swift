@@ -123,7 +123,7 @@ package final class SharedLedger: Sendable {
     }
 
     /// Returns a snapshot of the topics, from which an event loop starts. In the same atomic step, it empties the
-    /// loop's mailbox, because the snapshot already covers those records.
+    /// loop's mailbox, because the snapshot already covers the records in the mailbox.
     func start(_ loop: Int, of loops: Int) -> LoopStart {
         state.withLock { state in
             _ = state.mailboxes.drain(loop)
@@ -207,8 +207,8 @@ package final class LoopLedger: Ledger, Sendable {
 
     package func createTopic(_ topic: TopicCreation) -> Result<TopicWrite, Refusal> {
         if let trouble = shared.trouble { return .failure(.unavailable(trouble)) }
-        // Require Unicode normal form C. Clients compare names by code points, so they would treat two forms of the
-        // same name as different names.
+        // Require Unicode normal form C. The node treats two Unicode forms of the same text as one name, but clients
+        // compare code points and would see two different names.
         guard topic.source != nil || UserName.isComposed(topic.name.text) else {
             return .failure(.invalidMessage("the name of a new topic must be in Unicode's normal form C (NFC)"))
         }

@@ -91,7 +91,8 @@ struct PusherEndpoint: Sendable {
             }
             return PusherResponses.users(list)
         case .terminate(let user):
-            // The user's name contains the app's id, so the instruction cannot affect the users of another app.
+            // The name under which the broker knows this user contains the app's id. So the instruction cannot affect
+            // the users of another app.
             let instruction = UserInstruction(user: app.principal(of: user).user, dialect: "Pusher", payload: [])
             let principal = Principal(user: app.principal(for: []).user, roles: [AccessPolicy.admin])
             try await run([.instruct(instruction)], as: principal, context)

@@ -57,7 +57,8 @@ struct WebhookClient: Sendable {
         let pipeline = channel.pipeline.syncOperations
         let host = target.address.host
         if let security {
-            // RFC 6066 §3 forbids an IP address as the server name. The certificate must then name the address.
+            // If the host is an IP address, send no server name, because RFC 6066 §3 forbids addresses there. The
+            // server's certificate must then contain the IP address.
             let isAddress = (try? SocketAddress(ipAddress: host, port: 0)) != nil
             try pipeline.addHandler(try NIOSSLClientHandler(context: security, serverHostname: isAddress ? nil : host))
         }

@@ -111,7 +111,8 @@ struct ColumnFinder {
 
     /// Resolves a name that SQLite has reported as missing: searches all messages for it, or refuses the query.
     mutating func resolve(_ name: String) throws(QueryStop) {
-        // The name can start with a table's name. Compare bytes: `hasSuffix` is quadratic for a run of flag emojis.
+        // SQLite may report the name with its table in front, as in `orders.total`, so match only the end of the name.
+        // Compare bytes, because `hasSuffix` takes quadratic time for a run of flag emojis.
         let backwards = ("." + name).utf8.reversed()
         guard let wanted = missing.first(where: { backwards.starts(with: ("." + $0.path).utf8.reversed()) }) else {
             throw .refusal(.queryWrong("no such column: \(name)"))
@@ -154,7 +155,8 @@ struct ColumnFinder {
             + (fields.isEmpty ? "" : "; there are " + fields.prefix(Self.listed).joined(separator: ", ") + more)
     }
 
-    /// The field that was probably meant: one with this name in a nested object, or one with a similar name.
+    /// The field that the user probably meant: either a field with the same name in a nested object, or a field with a
+    /// similar name.
     private func nearest(to name: String, in owners: [Int]) throws(QueryStop) -> String? {
         let wanted = name.foldedSQLName
         guard wanted.utf8.count <= Self.longestName else { return nil }

@@ -182,8 +182,8 @@ final class QueryJob: QueryHandle, @unchecked Sendable {
         return plan
     }
 
-    /// The estimated size of a chunk of rows includes long column names. Up to this length in bytes, a name adds
-    /// nothing to the estimate.
+    /// How many bytes of each column name are ignored when the size of a chunk of rows is estimated. Only the bytes
+    /// beyond this length add to the estimate.
     private static let uncountedNameBytes = 32
 
     private var isFull: Bool { rows.count >= task.query.chunkRows || bytes >= task.query.chunkBytes }

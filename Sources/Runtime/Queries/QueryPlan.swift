@@ -125,8 +125,8 @@ final class QueryPlan {
         var columns: [QueryColumn] = []
         var taken: Set<String> = []
         var counts: [String: Int] = [:]
-        /// The field names that are already taken in a result row: the top-level fields of the whole messages in
-        /// earlier columns.
+        /// The field names that are already taken in a result row. If an earlier column holds a whole message, the
+        /// names of that message's top-level fields are taken.
         var keys: Set<[UInt8]> = []
         for (name, origin) in zip(names, origins) {
             let column = origin.map { tables[$0.table].columns[$0.column] }

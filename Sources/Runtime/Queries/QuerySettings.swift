@@ -13,7 +13,7 @@ package struct QuerySettings: Sendable {
     /// Default 64.
     package var queries = 64
     /// The maximum number of active queries per user. Anonymous clients with the same address count as one user. The
-    /// limit is a quarter of `queries`. It is never below 4, which is the limit for a single connection.
+    /// limit is a quarter of `queries`. It is at least 4, because one connection alone may run 4 queries at once.
     var queriesPerUser: Int { max(4, queries / 4) }
     /// The number of queries that run at the same time. The others wait for their turn. Default 2.
     package var turns = 2

@@ -143,7 +143,7 @@ final class QueryTurns: Sendable {
                 guard let late = state.turns.first(where: { now - $0.value >= Self.timeout }) else { return }
                 state.turns[late.key] = nil
             }
-            // The least recently served user goes next.
+            // Choose the user whose last turn was longest ago.
             let next = state.waiting.indices.min { left, right in
                 state.waiting[left].share.lastTurn.load(ordering: .relaxed)
                     < state.waiting[right].share.lastTurn.load(ordering: .relaxed)
@@ -167,8 +167,8 @@ package enum QueryOwner: Hashable, Sendable {
 /// The shared state of all queries of one owner.
 final class QueryShare: Sendable {
     let memory: MemoryBudget
-    /// When a query of this owner last got to run, as the serial number of that time slice. The owner with the lowest
-    /// number goes next.
+    /// The serial number of the last time slice that any query of this owner got. The owner with the lowest number has
+    /// waited longest, and goes next.
     let lastTurn = Atomic<UInt64>(0)
     private let open = Atomic<Int>(0)
 

@@ -30,8 +30,9 @@ enum TopicColumn: Equatable {
         ("__valuesize", .valueSize),
     ]
 
-    /// Whether this column holds the message field at `path`. Only the spelling that was found in the messages is
-    /// compared.
+    /// Whether this column holds the message field at `path`. A column can have two spellings of its field: the one in
+    /// the SQL statement and the one in the messages. This method compares `path` only with the spelling in the
+    /// messages.
     func isField(_ path: FieldPath) -> Bool {
         if case .field(let paths) = self { paths.last == path } else { false }
     }

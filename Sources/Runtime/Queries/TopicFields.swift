@@ -59,8 +59,8 @@ struct TopicFields {
         }
         switch catalog.find(steps) {
         case .field(let path):
-            // The statement may spell the field in a different case, for example `userid` for `userId`. Try the
-            // statement's spelling first, because messages that were not searched may use it.
+            // The statement may spell the field in a different case, for example `userid` for `userId`. Let the column
+            // try the statement's spelling first, because that spelling may occur in messages that were not searched.
             let written = FieldPath(
                 steps.map { step in
                     if case .likeMember(let key) = step { .member(key) } else { step }

@@ -5,8 +5,8 @@ import Model
 /// Reads a topic's messages page by page, ordered by time. Messages with the same time are ordered by the node process
 /// that wrote them.
 struct TopicScan {
-    /// The size of the first page and the maximum size. Pages start small and grow, so a query that needs only a few
-    /// rows reads little data.
+    /// The number of messages in the first page and in the largest page. Pages start small and grow, so a query that
+    /// needs only a few rows reads little data.
     private static let firstPage = 128
     private static let largestPage = 8_192
 

@@ -69,7 +69,7 @@ final class TopicTable {
             SurveyRead(
                 topic: definition.name, generation: definition.generation, cursor: cursor, through: through, from: from,
                 until: until, limit: limit), guardian)
-        // The client sees this number, so it must not count hidden rows.
+        // The client sees the total, so report 0 if the total may include rows that are hidden from this user.
         guardian.figures.sources[number].total = page.isRestricted && viewer != nil ? 0 : UInt64(page.total)
         return page
     }

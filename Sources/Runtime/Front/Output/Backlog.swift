@@ -68,9 +68,9 @@ extension ClientConnection {
         let mayResubscribe = session == connection && dialect.tracksSubscriptions
         switch notice {
         case .gap where mayResubscribe, .subscriptionEnded where mayResubscribe:
-            // Do not queue this notice behind the backlog. The client might subscribe again in the meantime, and the
-            // protocol adapter would then apply the old notice to the new subscription. The client still sees the right
-            // order, because the adapter's output goes to the end of the backlog.
+            // Pass this notice to the protocol adapter now. If it waited in the backlog, the client might subscribe
+            // again in the meantime, and the adapter would then apply the old notice to the new subscription. The
+            // client still sees the right order, because the adapter's output goes to the end of the backlog.
             return true
         case .event, .gap, .cursor, .subscriptionEnded:
             guard backlog != nil || queuedBytes > Backlog.threshold else { return true }
@@ -98,8 +98,8 @@ extension ClientConnection {
     /// frames. The client resumes from its cursor.
     func discardBacklog() {
         guard let backlog, let connection else { return }
-        // Drop this connection's frames in the shared batch too. They are newer than the dropped messages, so the
-        // client would resume after them and miss the dropped messages.
+        // Drop this connection's frames in the shared batch too. They are newer than the dropped messages. If the
+        // client received them, it would later resume after them, and so miss the dropped messages.
         backlog.isWriting = false
         loop.excludeFromBatch(connection)
         let entries = backlog.entries

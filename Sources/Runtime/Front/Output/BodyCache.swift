@@ -22,8 +22,9 @@ package struct SharedBody {
         var (head, tail) = (head, tail)
         if isCompressed {
             head = Self.storedBlocks(head)
-            // A compressed message ends with an empty block whose last four bytes are left out (RFC 7692 §7.2.1).
-            // Complete the empty block of the body, and start a new one after the tail.
+            // A compressed message ends with an empty block whose last four bytes are left out (RFC 7692 §7.2.1). The
+            // body ends with such a block. So insert the four missing bytes between the body and the tail, and add the
+            // same kind of block after the tail.
             if !tail.isEmpty { tail = [0x00, 0x00, 0xFF, 0xFF] + Self.storedBlocks(tail) + [0x00] }
         }
         var header: [UInt8] = []
@@ -57,8 +58,8 @@ package struct SharedBody {
 package struct BodyCache {
     /// The maximum number of bodies. Above it, the oldest body is dropped.
     package static let entryLimit = 64
-    /// The maximum size of the bodies and their messages: 16 MiB. Above it, the oldest bodies are dropped. The newest
-    /// body always stays.
+    /// The maximum total size of the cached bodies and of the messages that they were encoded from: 16 MiB. Above it,
+    /// the oldest bodies are dropped. The newest body always stays.
     package static let byteLimit = 16 << 20
 
     private struct Entry {
@@ -92,13 +93,15 @@ package struct BodyCache {
 
     /// Whether two items result in the same event.
     ///
-    /// The local sequence number cannot tell. It is 0 for the messages of groups. Also, a subscriber who may no longer
-    /// read a row gets a deletion with the number of the row's new version.
+    /// Comparing the local sequence numbers is not enough, because different events can have the same number. All
+    /// messages of groups have the number 0. And when a row changes, a subscriber who may no longer read the row gets a
+    /// deletion, which has the same number as the update that other subscribers get.
     private static func isSame(_ left: Sequenced, _ right: Sequenced) -> Bool {
         guard left.isSnapshot == right.isSnapshot, left.number == right.number else { return false }
         let (left, right) = (left.record, right.record)
         if left === right { return true }
-        // Equal messages can differ in `formerPayload`, because the log does not store it.
+        // Compare `formerPayload` too. The log does not store it, so a copy of the message that was read from the log
+        // can differ from the live one.
         return left.time == right.time && left.origin == right.origin && left.body == right.body
             && left.message?.formerPayload == right.message?.formerPayload
     }

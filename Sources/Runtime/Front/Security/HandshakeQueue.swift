@@ -1,17 +1,19 @@
 import DequeModule
 
-/// Decides which of a loop's TLS connections may do its next expensive step, and when the loop must pause.
+/// Decides which of a loop's TLS connections may next do an expensive step, such as a part of its handshake. Also
+/// decides when the loop must pause this work to serve its other sockets.
 ///
 /// Addresses take turns, so one address cannot delay the others by more than a few steps. Handshakes that the node has
-/// already answered are preferred to new ones. In a reconnect storm, they would otherwise wait behind all new ones and
-/// time out, and the work for them would be wasted.
+/// already answered are preferred to new ones. Otherwise, in a reconnect storm, an answered handshake would wait behind
+/// all new ones and time out, and the work already done for it would be wasted.
 ///
 /// Each connection is in the queue at most once. A closed connection stays until it reaches the front. That wait is
 /// bounded, because the handshakes before it either get their turn or time out.
 package struct HandshakeQueue<Address: Hashable, Connection> {
     /// How long a loop works on handshakes before it serves its other sockets: 2 ms.
     package static var turnLength: Duration { .milliseconds(2) }
-    /// How many steps of answered handshakes may run before a new handshake gets a step.
+    /// How many steps in a row may go to handshakes that the node has already answered. After that, a new handshake
+    /// gets a step.
     package static var answeredPerNew: Int { 3 }
 
     private var new = RoundRobin()
@@ -37,7 +39,8 @@ package struct HandshakeQueue<Address: Hashable, Connection> {
         return new.next(isOpen) ?? answered.next(isOpen)
     }
 
-    /// Counts the time of a step. Returns whether a pause starts; the caller must then call ``endPause()`` later.
+    /// Records how long a step took. Returns true if the loop must now pause its handshakes. In that case, the caller
+    /// must call ``endPause()`` later.
     package mutating func count(_ time: Duration) -> Bool {
         spent += time
         return spent >= Self.turnLength

@@ -37,16 +37,18 @@ final class HandshakeScheduler {
 ///
 /// Until TLS has delivered the first bytes of the client's request, all input waits here for the
 /// ``HandshakeScheduler``. After that, input passes at once. A client can still make TLS work hard with key updates
-/// (RFC 8446 §4.6.3). So if a read was expensive, the next read waits for the scheduler too. BoringSSL's server refuses
-/// renegotiation.
+/// (RFC 8446 §4.6.3). So if a read was expensive, the next read waits for the scheduler too. Renegotiation needs no
+/// such protection, because BoringSSL refuses it on servers.
 final class TLSThrottle: ChannelDuplexHandler {
     typealias InboundIn = ByteBuffer
     typealias InboundOut = ByteBuffer
     typealias OutboundIn = ByteBuffer
 
-    /// The node stops reading from a waiting connection when it holds this many bytes of its input: 16 KiB.
+    /// While a connection waits for the scheduler, the node stops reading from it once this many bytes of input are
+    /// buffered: 16 KiB.
     private static let heldLimit = 16_384
-    /// A read is expensive if TLS needs longer than this for it. Decrypting the largest read takes a fraction of this.
+    /// A read counts as expensive if TLS needs more than this time to process it. Normal decryption takes only a
+    /// fraction of this time, even for the largest read.
     private static let expensiveRead = Duration.microseconds(250)
 
     private let scheduler: HandshakeScheduler
@@ -57,15 +59,15 @@ final class TLSThrottle: ChannelDuplexHandler {
     private var sniffer: Sniffer?
     /// Input that TLS has not seen yet.
     private var held: ByteBuffer?
-    /// The time of expensive reads that the scheduler has not counted yet.
+    /// The time that TLS has spent on expensive reads since this connection last reported its time to the scheduler.
     private var debt = Duration.zero
     /// Whether this connection is in the scheduler's queue.
     private var isWaiting = false
     /// Whether the handshake had to wait for other connections.
     private var wasDelayed = false
-    /// Whether TLS has sent something.
+    /// Whether TLS has sent any bytes to the client.
     private var isAnswered = false
-    /// Whether a request to read from the socket is held back until the next step.
+    /// Whether a read from the socket is postponed until the scheduler runs this connection's next step.
     private var isReadHeld = false
 
     init(scheduler: HandshakeScheduler, address: NetworkAddress?, sniffer: Sniffer) {
@@ -93,7 +95,8 @@ final class TLSThrottle: ChannelDuplexHandler {
             if held?.writeImmutableBuffer(bytes) == nil { held = bytes }
             return
         }
-        // This measures only TLS, because NIOSSL passes the decrypted bytes on in `channelReadComplete`.
+        // The measured time covers only TLS and not the handlers after it, because NIOSSL does not pass on the
+        // decrypted bytes until `channelReadComplete`.
         let time = Self.time { context.fireChannelRead(data) }
         if time > Self.expensiveRead { debt += time }
     }
@@ -113,7 +116,8 @@ final class TLSThrottle: ChannelDuplexHandler {
     }
 
     func write(context: ChannelHandlerContext, data: NIOAny, promise: EventLoopPromise<Void>?) {
-        // The wait was not the client's fault, so the client gets the full time for the rest of the handshake.
+        // If the node's first answer had to wait for other connections, that delay was not the client's fault. Restart
+        // the timeout, so that the client gets the full time for the rest of the handshake.
         if !isAnswered, wasDelayed { sniffer?.restartTimeout() }
         isAnswered = true
         context.write(data, promise: promise)

@@ -23,8 +23,8 @@ package struct BusSettings: Sendable {
     package var idleTimeout = Duration.seconds(60)
     /// Maximum number of authenticated incoming connections from one peer. Default 2.
     package var connectionsPerPeer = 2
-    /// How long to wait before the first handshake message (hello) to a peer is repeated. The wait doubles with each
-    /// further hello, until a session opens. Default 200 ms.
+    /// How long the bus waits after its first handshake message (hello) to a peer before it sends another one. The wait
+    /// doubles with each further hello, until a session opens. Default 200 ms.
     package var helloInterval = Duration.milliseconds(200)
     /// Longest interval between hellos. Default 1 s.
     package var helloIntervalLimit = Duration.seconds(1)

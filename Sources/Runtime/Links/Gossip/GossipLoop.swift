@@ -54,7 +54,8 @@ final class GossipLoop {
         addresses = GossipAddressBook(family: socket.family, settings: core.settings, resolver: resolver)
         helloSealer = HelloSealer(identity: core.identity, channel: .gossip, keys: core.keys, random: core.random)
         helloOpener = HelloOpener(identity: core.identity, channel: .gossip, keys: core.keys)
-        // Only the bus carries clients' messages. Gossip therefore accepts a peer whatever its maximum message size is.
+        // Set no frame limit. Only the bus carries clients' messages, so gossip need not refuse a peer that allows
+        // larger messages than this node can receive.
         sessions = LinkSessions(
             identity: core.identity, bound: core.settings.peerLimit, frameLimit: .max, sessionsPerNode: 2)
         budget = TokenBucket(

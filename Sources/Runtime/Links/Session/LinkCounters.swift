@@ -7,7 +7,7 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case truncated
     /// The counter was used before, or is too old.
     case replayed
-    /// A frame that this node has sent itself.
+    /// A received frame whose sender is this node.
     case reflected
     /// A hello from another process with this node's id: the data directory was copied.
     case duplicateIdentity
@@ -21,8 +21,8 @@ package enum DropReason: Int, Error, CaseIterable, Sendable {
     case malformed
     /// Data from a peer process with which this node has no session. The peer or this node has restarted.
     case staleBoot
-    /// A handshake message (hello) that answers an earlier process or session of this node. It has arrived late or is a
-    /// replay.
+    /// A handshake message (hello) that was meant for an earlier process of this node, or for an earlier session. The
+    /// hello has arrived late or is a replay.
     case staleEcho
     /// A handshake message (hello) from a peer whose maximum message size is too large for this node to receive.
     case limitMismatch

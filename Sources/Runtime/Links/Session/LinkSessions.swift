@@ -165,8 +165,8 @@ package struct LinkSessions: Sendable {
         return Self.fits(messageLimit: hello.messageLimit, frameLimit: frameLimit) ? nil : .limitMismatch
     }
 
-    /// The challenge value (ticket) that a peer must send back in its hello. On the bus, a restarted peer must send
-    /// back the ticket of the session from before its restart.
+    /// The challenge value (ticket) that a peer must send back in its hello. If a peer on the bus has restarted, this
+    /// is still the ticket of the session with its previous process.
     private func ticket(for end: LinkEnd) -> UInt64 {
         (self[end] ?? (sessionsPerNode == 1 ? self[end.node] : nil))?.ticket ?? defaultTicket
     }
@@ -203,8 +203,9 @@ package struct LinkSessions: Sendable {
     private mutating func makeRoom(for node: NodeID) -> LinkEnd? {
         let own = sessions[node] ?? []
         if sessionsPerNode == 1, let replaced = own.first {
-            // The hello that opened the new session cannot be replayed: it contains the old session's challenge value
-            // (ticket), which is removed here. So `defaultTicket` can stay as it is.
+            // `defaultTicket` does not have to change to prevent a replay. The hello that opened the new session
+            // contains the old session's challenge value (ticket), and that value is removed here together with the old
+            // session.
             sessions[node] = nil
             return LinkEnd(node: node, boot: replaced.boot)
         }
