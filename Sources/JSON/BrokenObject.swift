@@ -1,6 +1,7 @@
 /// The text of an object that is not valid JSON.
 ///
-/// Finds the `id` of an invalid request, because the client waits for a response with this `id`.
+/// The node uses this type to find the `id` of an invalid request, because the client waits for a response with that
+/// `id`.
 package struct BrokenObject {
     private let text: [UInt8]
 
@@ -8,8 +9,8 @@ package struct BrokenObject {
         self.text = text
     }
 
-    /// Returns the first string or number under a key of the outermost object, exactly as sent, or `nil` if there is
-    /// none.
+    /// Returns the first string or number that is the value of `key` in the outermost object, exactly as sent, or `nil`
+    /// if there is none.
     ///
     /// Reads the text once, and only looks at quotes and brackets. Errors elsewhere in the text do not matter.
     ///

@@ -154,7 +154,8 @@ package struct JSONWriter: Sendable {
                 let end = WordScan.firstEscaped(base, from: start, end: content.count)
                 bytes.append(contentsOf: UnsafeBufferPointer(rebasing: content[start..<end]))
                 if end == content.count { break }
-                // More escapes often follow, and appending them one by one would be slow.
+                // Escape a whole block of bytes at once. One byte that needs escaping is often followed by more, and
+                // appending each escape separately would be slow.
                 start = min(end + Self.escapeBlock, content.count)
                 appendEscaping(UnsafeBufferPointer(rebasing: content[end..<start]))
             }

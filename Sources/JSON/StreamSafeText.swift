@@ -1,5 +1,6 @@
 extension String {
-    /// The maximum number of consecutive combining marks in ``streamSafe``. A name of 255 bytes cannot have more.
+    /// The maximum number of consecutive combining marks in ``streamSafe``. A name of 255 bytes cannot have more, so
+    /// `streamSafe` never changes such a name.
     private static var combiningMarkLimit: Int { 128 }
 
     /// The text, with the invisible U+034F inserted into very long runs of combining marks (as in UAX #15 §13).

@@ -49,7 +49,8 @@ private func outcome(
 /// Checks that a compressed message gives the same result in one frame and in fragments, and that our own compressed
 /// messages can be read.
 private func fuzzCompressed(_ bytes: [UInt8], pieces: Int) {
-    // Skip inputs above the size limit. The whole and the fragmented message could then fail with different errors.
+    // Skip inputs above the size limit. For such inputs, the whole message and the fragmented one could fail with
+    // different errors.
     guard bytes.count <= fuzzLimit else { return }
     var whole: [UInt8] = []
     FrameEncoder.frame(.binary, isCompressed: true, bytes[...], into: &whole)

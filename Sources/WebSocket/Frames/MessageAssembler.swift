@@ -11,8 +11,8 @@ package struct MessageAssembler: ~Copyable {
     private let role: Role
     /// The size limit of a message, including all its fragments. A change takes effect with the next frame.
     package var messageLimit: Int
-    /// The reserved bits that the negotiated extension uses: ``FrameHeader/compressionBit`` in the first frame of a
-    /// message.
+    /// The reserved bits that the peer may set in a frame header. If compression was negotiated, the peer may set
+    /// ``FrameHeader/compressionBit`` in the first frame of a message.
     private let allowedBits: UInt8
 
     /// The start of an incomplete header.

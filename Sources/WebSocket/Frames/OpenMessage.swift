@@ -98,8 +98,9 @@ struct OpenMessage: ~Copyable {
 extension [UInt8] {
     /// Makes room for `added` more bytes.
     ///
-    /// The buffer grows to twice the needed size, or less if that is enough for the `expected` bytes. It always gets at
-    /// least 25 % of spare room, so that a message of many small fragments is not copied for each fragment.
+    /// The buffer grows to between 1.25 and 2 times the needed size. Within that range, it grows just enough to hold
+    /// the `expected` bytes. The minimum of 25 % spare room ensures that a message of many small fragments is not
+    /// copied for each fragment.
     mutating func makeRoom(for added: Int, expecting expected: Int) {
         let needed = count + added
         guard capacity < needed else { return }

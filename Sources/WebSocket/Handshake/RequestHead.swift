@@ -45,7 +45,7 @@ package struct RequestHead: Equatable, Sendable {
     /// Swift compares in quadratic time.
     private func checkEscapes() throws(HeadError) {
         var (run, limit) = (0, Self.pathNonASCIILimit)
-        // Each of these bytes takes three characters.
+        // A percent-encoded byte takes three characters, so a short target cannot exceed the limit.
         guard target.utf8.count > 3 * limit else { return }
         var rest = Array(target.utf8)[...]
         while let byte = rest.popFirst() {
