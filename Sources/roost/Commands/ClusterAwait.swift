@@ -57,8 +57,8 @@ private struct CatchingUp {
                 guard state == "alive" else { return "\(name) is \(state)" }
                 let address = try client.address(of: member)
                 let rest = RESTClient(addresses: [address], token: client.bearer)
-                // Accept a drained node even though it is not ready. It still replicates, and operators drain a node
-                // before they stop it.
+                // Accept a drained node even though it is not ready. It still replicates, and it is normal for a node
+                // to be drained before an operator stops it.
                 if let reason = try await rest.unreadiness(), reason != OperatorDrain.reason {
                     return "\(name) is not ready: \(reason)"
                 }

@@ -15,9 +15,9 @@ final class Feed {
     private let publisher: FeedPublisher
     private let plan: Plan
     private var tables: [String: FedTable] = [:]
-    /// Two values of SQLite's schema version. `schema` is the value when the feed last read the table definitions.
-    /// `comparedSchema` is the value when the feed last finished comparing all tables with their topics. If the
-    /// database reports a version other than `comparedSchema`, the feed compares the tables again.
+    /// SQLite's schema version at two points in time. `schema` is the value when the feed last read the table
+    /// definitions. `comparedSchema` is the value when the feed last finished comparing all tables with their topics.
+    /// If the database reports a version other than `comparedSchema`, the feed compares the tables again.
     private var (schema, comparedSchema): (Int64, Int64) = (-1, -1)
     private var id = ""
     private var warned: Set<String> = []

@@ -14,7 +14,7 @@ struct ClusterActivity: Sendable {
     struct Node: Sendable {
         let name: String
         let state: String
-        /// This and the following values are nil if they are unknown.
+        /// `published` and the properties after it are nil if their values are unknown.
         var published: Double?
         var delivered: Double?
         var connections: Double?

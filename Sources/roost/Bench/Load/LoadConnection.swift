@@ -52,10 +52,10 @@ struct LoadConnection {
 
     /// Turns off delayed TCP acknowledgements. Call it when the connection has nothing more to send.
     ///
-    /// If a socket has replied to received data, Linux expects more replies, and holds back acknowledgements to send
-    /// them along (tcp(7), `TCP_QUICKACK`). On loopback, the kernel then processes these acknowledgements during the
-    /// server's `send`, which becomes about a third slower. This would affect only the brokers whose subscribers must
-    /// send requests, so the comparison would be unfair.
+    /// Once a socket has replied to received data, Linux expects it to reply again. It therefore holds back
+    /// acknowledgements, to send them together with the next reply (tcp(7), `TCP_QUICKACK`). On loopback, the kernel
+    /// then processes these acknowledgements during the server's `send`, which becomes about a third slower. This would
+    /// affect only the brokers whose subscribers must send requests, so the comparison would be unfair.
     func disableDelayedAcknowledgements() {
         var yes: Int32 = 1
         setsockopt(descriptor, Int32(IPPROTO_TCP), TCP_QUICKACK, &yes, socklen_t(MemoryLayout<Int32>.size))

@@ -5,8 +5,8 @@ import Glibc
 /// A message is a JSON string of the configured size: `"~SSSSNNNNNNNNxxxx…x!"`. It has four hexadecimal digits for the
 /// stream and eight for the number. The tilde makes it easy to find in any protocol's frame.
 enum Stamp {
-    /// The minimum size of a message: quotes, tilde, digits, and the exclamation mark that proves that the message is
-    /// complete.
+    /// The minimum size of a message: the two quotes, the tilde, twelve digits, one `x`, and the exclamation mark. The
+    /// exclamation mark proves that the message is complete.
     static let smallest = 17
     /// The maximum number of streams: four hexadecimal digits.
     static let streamLimit = 1 << 16
