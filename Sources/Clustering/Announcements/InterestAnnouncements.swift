@@ -57,7 +57,7 @@ package struct InterestAnnouncements {
     package mutating func forget(_ peer: NodeID) { forwarding[peer] = nil }
 
     /// Whether a peer has confirmed this node's subscription to the topic. After the confirmation, the peer forwards
-    /// every message of the topic. So if a message does not arrive, it is really missing.
+    /// every message of the topic. So from then on, a message that does not arrive counts as a gap.
     package func hasForwarded(_ topic: TopicName, by peer: NodeID) -> Bool {
         local.version(since: topic).map { $0 <= forwarding[peer] ?? 0 } ?? false
     }

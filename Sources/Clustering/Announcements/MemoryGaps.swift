@@ -20,7 +20,8 @@ package struct MemoryGaps {
     /// Notes that a partition has messages up to an offset, and buffers the record that revealed the gap. If there are
     /// too many gaps, the missing messages are reported as lost.
     ///
-    /// - Parameter run: the current process of the publishing node. Partitions of its other processes are ignored.
+    /// - Parameter run: the current process of the publishing node. The call does nothing if the partition was written
+    ///   by a different process.
     /// - Returns: whether there is a gap to fetch.
     package mutating func note(
         _ memoryPartition: MemoryPartition, through offset: UInt64, _ record: Record? = nil, of run: Origin?,

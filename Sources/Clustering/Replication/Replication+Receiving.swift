@@ -69,8 +69,8 @@ extension Replication {
 
     /// Records the progress of pulls and fetches after records have arrived. Also handles records that were refused.
     ///
-    /// A record that the peer wrote itself is refused if earlier records are missing. The peer must then restart its
-    /// push to this node.
+    /// A record is refused if earlier records are missing. If the peer wrote that record itself, this node asks the
+    /// peer to restart its push.
     ///
     /// - Returns: for the records of the peer's current process, the last refused position in each slot (hash bucket of
     ///   topics).
@@ -166,7 +166,7 @@ extension Replication {
         case .repair(let run): lanes[index].reads.repair(run)
         case .repaired(let run): repairs.answered(run, by: peer)
         case .clock(let time): turn.ledger.learn(time, of: peer)
-        case .deferSync: break  // Already applied to the preceding records.
+        case .deferSync: break  // `applyItems` has already applied this flag to the frame's records.
         }
     }
 

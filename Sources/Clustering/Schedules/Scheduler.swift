@@ -92,8 +92,8 @@ package struct Scheduler {
 }
 
 extension Schedule.Action {
-    /// Whether a firing is postponed, rather than skipped, if it cannot run on time. A firing cannot run on time after
-    /// a temporary failure, or while the schedule's previous firing is still running.
+    /// Whether a firing is postponed, rather than skipped, if it cannot run on time. This applies in two cases: the
+    /// firing has failed with a temporary error, or the schedule's previous firing is still running.
     package var isRetried: Bool {
         switch self {
         case .publish: true

@@ -20,7 +20,7 @@ package struct AnnouncementProgress {
     /// When this node last sent its clock reading to the peer.
     private var lastClock = MonotonicTime.zero
 
-    /// Versions of this node's presence set.
+    /// Tracks which versions of this node's presence set were queued for the peer, sent to it, and received by it.
     private struct Presence {
         /// The last version that was queued for the peer or sent to it; 0 for none.
         var told: UInt64 = 0
@@ -112,7 +112,8 @@ package struct AnnouncementProgress {
         return announcements.items(after: presence.told, in: version)
     }
 
-    /// Removes and returns all other queued announcements.
+    /// Removes and returns the queued announcements of this node's synced positions, subscriber counts and subscribed
+    /// filters.
     ///
     /// - Parameter vector: the last synced position of every journal (the records of one process for one group of
     ///   topics).

@@ -14,8 +14,8 @@ package struct PeerInterest {
 
     /// Keeps only the high watermarks of topics that the peer does not subscribe to yet.
     ///
-    /// In a topic that the peer already subscribes to, messages below the watermark may still be on their way to the
-    /// peer.
+    /// If the peer already subscribes to a topic, messages below the watermark may still be on their way to the peer.
+    /// The watermark would make the peer think that these messages are missing.
     package mutating func unwanted(_ marks: [HighWatermark]) -> [HighWatermark] { marks.filter { !wants($0.topic) } }
 
     /// Applies a change since version `base`. If `base` is 0, replaces everything. Ignores the change if `base` is not

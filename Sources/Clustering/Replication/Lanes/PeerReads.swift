@@ -102,8 +102,8 @@ package struct PeerReads {
         let items = chunk.items(beyond: &pulls[0].after)
         pulls[0].next = chunk.next
         pulls[0].isReading = false
-        // The answer to the peer also ends at records that are damaged on this node. The peer may get those records
-        // from another node.
+        // The answer to the peer stops at the end of the log, or at records that are damaged on this node. The peer may
+        // get the damaged records from another node.
         guard chunk.isAtEnd || chunk.isHeldUp else { return items }
         pulls.removeFirst()
         return items + [.pulled(origin)]

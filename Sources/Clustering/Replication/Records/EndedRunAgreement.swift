@@ -42,7 +42,7 @@ package struct EndedRunAgreement {
     ///   - members: all other members of the cluster.
     ///   - isAlone: whether this node is configured to join a cluster but has not met a peer yet. In that case, it
     ///     cannot know which records the peers have.
-    ///   - interval: how long all members must have agreed.
+    ///   - interval: how long a peer must have reported `digest` before the peer counts as agreeing.
     /// - Returns: whether the caller must call ``update(_:through:)``. That is the case if all reachable peers report
     ///   `digest`, and something has changed since the last update: either the digest, or whether all members agree on
     ///   it.
@@ -53,7 +53,7 @@ package struct EndedRunAgreement {
         let began = self.began ?? now
         self.began = began
         guard peers.allSatisfy({ $0.agreement?.digest == digest }),
-            // A node that has just started may not have met the others yet.
+            // If there are no peers, wait for `interval`: a node that has just started may not have met them yet.
             !peers.isEmpty || now - began >= interval
         else { return false }
         let agreed = peers.filter { peer in

@@ -31,8 +31,9 @@ package struct RecordPulls {
         pulls[origin]!.hasBroughtRecords = true
     }
 
-    /// Ends a pull (a request for records), because the peer has sent everything that it has. If the peer had no new
-    /// records, the pull ends only after `pause`. This keeps the node from asking the next peer immediately.
+    /// Called when a peer has sent everything that it has for a pull (a request for records). If the peer sent new
+    /// records, the pull ends now. Otherwise it ends after `pause`, so that this node does not ask the next peer
+    /// immediately.
     ///
     /// - Returns: whether the pull has ended.
     package mutating func finished(

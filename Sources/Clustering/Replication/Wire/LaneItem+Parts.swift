@@ -5,14 +5,16 @@ import Model
 extension LaneItem {
     /// The approximate size of a part in bytes, for lists that the peer reassembles.
     static let partBytes = 32_768
-    /// The approximate size of one part in bytes, for lists in which a part can replace the previous part at the peer.
-    /// The size is large, so that most of these lists are not split.
+    /// The approximate size of one part in bytes, for lists of synced positions and of subscriber counts. The size is
+    /// large so that these lists are rarely split, because a peer stores only the last part of the positions. An older
+    /// build also stores only the last part of the counts.
     static let wholeBytes = 1_024 * 1_024
 
     /// The changes that turn version `base` of the sender's interest (its subscribed filters) into `version`. If `base`
     /// is 0, they replace everything.
     ///
-    /// Only the last part contains the new version. So the peer confirms the version only after all parts have arrived.
+    /// A long list of changes is split into parts, and only the last part contains the new version. So the peer
+    /// confirms the version only after all parts have arrived.
     static func interest(
         base: UInt64, version: UInt64, added: [TopicFilter], removed: [TopicFilter]
     ) -> [LaneItem] {
@@ -28,8 +30,8 @@ extension LaneItem {
         }
     }
 
-    /// The items that confirm a version of the peer's interest (its subscribed filters). Only the last part contains
-    /// the version.
+    /// The items that confirm a version of the peer's interest (its subscribed filters). A long list of high watermarks
+    /// is split into several items, and only the last item contains the version.
     static func interestConfirmed(version: UInt64, highWatermarks: [HighWatermark]) -> [LaneItem] {
         let parts = parts(highWatermarks, of: partBytes) { $0.topic.text.utf8.count + 34 }
         return parts.enumerated().map { number, part in
@@ -53,8 +55,8 @@ extension LaneItem {
 
     /// How many subscribers each topic has.
     ///
-    /// Every part after the first is marked as a continuation: it repeats the last topic of the previous part with a
-    /// count of 0. Peers with an older build use only the last part.
+    /// A long list is split into parts. Every part after the first is marked as a continuation: it repeats the last
+    /// topic of the previous part with a count of 0. Peers with an older build use only the last part.
     static func subscribers(_ counts: [TopicName: UInt64]) -> [LaneItem] {
         let sorted = counts.sorted { $0.key < $1.key }.prefix(maximumSubscribedTopics)
         let parts = parts(sorted, of: wholeBytes) { $0.key.text.utf8.count + 12 }

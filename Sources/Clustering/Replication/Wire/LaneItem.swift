@@ -22,8 +22,8 @@ package enum LaneItem: Sendable {
     ///
     /// - `digest` is a hash of the synced positions of all processes that do not push their records to the sending
     ///   node.
-    /// - `interest` is the version of its copy of the receiver's subscribed filters.
-    /// - `presence` is the version of its copy of the receiver's presence set.
+    /// - `interest` is the version of the receiver's subscribed filters that the sending node has.
+    /// - `presence` is the version of the receiver's presence set that the sending node has.
     case pulse(digest: UInt64, interest: UInt64, presence: UInt64?)
     /// The changes that turn version `base` of the sender's interest (its subscribed filters) into `version`. If `base`
     /// is 0, they replace everything.
