@@ -6,8 +6,9 @@ extension Log {
     /// After a clean ``close()`` the saved indexes are loaded. Otherwise every segment is read, an unfinished write at
     /// the end is truncated, damaged parts are skipped, and the indexes are rebuilt.
     ///
-    /// - Parameter now: the current time, used to trim ``Recovered/recent``. That list then covers only the
-    ///   period for detecting duplicates, which ends with the last message at or before `now`. Pass nil to keep all.
+    /// - Parameter now: the current time, used to remove old messages from ``Recovered/recent``. The list keeps the
+    ///   messages within the duplicate window. The window is measured back from the newest message whose time is not
+    ///   after `now`. Pass nil to keep messages of any age.
     package static func open(
         _ storage: any Storage, settings: LogSettings = LogSettings(), at now: WallTime? = nil
     ) throws(LogError) -> (log: Log, recovered: Recovered) {

@@ -54,7 +54,8 @@ struct RowHeads: Sendable {
 
     private func hasRoom(for draft: Draft) -> Bool {
         // The row limit does not apply to `$consumers`, the table of durable consumers, which has a limit of its own.
-        // Otherwise one user could fill the other tables, and no other user could store a session.
+        // Otherwise one user could use up the row limit in other tables, and then nobody could store a consumer's
+        // session.
         count < limit || draft.topic == .consumers
             || count - limit < reserve(beyond: limit, forUserWith: reserveUse[draft.publisher, default: 0])
     }

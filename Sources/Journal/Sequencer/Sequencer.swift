@@ -198,8 +198,9 @@ package struct Sequencer: Sendable {
     ) -> Result<TopicDefinition, SequencerRefusal> {
         guard let topic = registry.topic(name) else { return .failure(.topicUnknown) }
         guard known?.hasSamePermissions(as: topic) ?? true else { return .failure(.topicChanged) }
-        // Use the stored spelling of the name. Another Unicode spelling has another fingerprint, so a purged registry
-        // would not find the deleted generation again.
+        // Use the stored spelling of the name. After a purge, the registry knows deleted topics only by a hash of the
+        // name (the fingerprint). An equivalent Unicode spelling has a different hash, so the registry would not find
+        // the deletion again.
         return write(.destroyed(topic.name, generation: topic.generation), at: wall, into: &batch).map { _ in topic }
     }
 

@@ -38,8 +38,8 @@ package struct SequencerStart: Sendable {
     ///
     /// - A time before the start of this process becomes the start time. The message's real age is unknown until the
     ///   peers report their clocks.
-    /// - A time after the estimate for the next message is lowered to that estimate. This corrects timestamps that are
-    ///   wrongly in the future.
+    /// - If a message's time is later than the estimate for the next message, the time is lowered to that estimate.
+    ///   This corrects timestamps that are wrongly in the future.
     var arrivals: [HybridTime] {
         let began = HybridTime(milliseconds: UInt64(clamping: origin.epoch.start.milliseconds))
         var arrivals = recent.map { max($0.time, began) }

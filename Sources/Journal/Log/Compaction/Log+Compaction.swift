@@ -156,8 +156,8 @@ extension Log {
             || repairs.damaged[number]?.missingRuns.contains { $0.state != .settled } ?? false
     }
 
-    /// Whether a segment contains enough dead bytes to be worth rewriting. On a full disk, a tenth of its size is
-    /// enough.
+    /// Whether a segment contains enough dead bytes to be worth rewriting. On a full disk, it is enough if a tenth of
+    /// the segment is dead.
     private func isSparse(_ segment: Segment) -> Bool {
         let kept = Double(segment.liveBytes + segment.systemBytes + SegmentFormat.headerSize)
         let share = reserve.isShortOfSpace ? min(settings.rewriteShare, 0.1) : settings.rewriteShare

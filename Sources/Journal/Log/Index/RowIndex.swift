@@ -21,7 +21,8 @@ struct RowIndex: Sendable {
     /// replaced it.
     private var superseded: [UInt64: (partition: Int, by: UInt64)] = [:]
 
-    /// Whether a version with a list of readers was added or loaded. Some users may then not see the whole table.
+    /// Whether any row version that was added or loaded has a list of allowed readers. If so, parts of the table may be
+    /// hidden from some users.
     private(set) var isRestricted = false
 
     var isEmpty: Bool { rows.isEmpty }

@@ -41,8 +41,8 @@ extension Log {
     ///
     /// - The numbers come from the process just before the current one. A crash can lose the end of the log, and the
     ///   lost numbers are then assigned again. The node knows where the log ended only for its latest restart.
-    /// - The log cannot have removed any of the topic's old partitions from its indexes. Such a removal changes the
-    ///   numbers at the next restart.
+    /// - It is certain that the log's indexes still have all of the topic's old partitions. Removing a partition
+    ///   changes the numbers at the next restart.
     private func keepsNumbers(of epoch: Epoch, before current: Origin, in name: TopicName, at now: WallTime) -> Bool {
         let earlier = epochs.lastTimes.keys.filter { $0.node == current.node && $0.epoch < current.epoch }
         guard earlier.max()?.epoch == epoch, let topic = registry.topic(name) else { return false }

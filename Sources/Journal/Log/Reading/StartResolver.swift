@@ -31,9 +31,9 @@ struct StartResolver {
 
     /// The last offset that this node knows in a partition.
     ///
-    /// In a table, a reader's cursor must not be ahead of this offset. Suppose that a reader has version 5 of a row
-    /// from another node, and this node sends it version 4. The reader now needs version 5 again. Moving the cursor
-    /// back to this offset ensures that the reader gets version 5 when it reaches this node.
+    /// In a table, a reader's cursor must not be ahead of this offset. Suppose that a reader got version 5 of a row
+    /// from another node. This node has only version 4 and sends that to the reader, so the reader needs version 5
+    /// again. Moving the cursor back to this offset ensures that the reader gets version 5 as soon as this node has it.
     private func head(of partition: Partition) -> UInt64 {
         topic.number(known: partition).map { topic.partitions[$0].head } ?? 0
     }

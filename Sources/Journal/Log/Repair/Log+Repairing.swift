@@ -210,8 +210,8 @@ extension Log {
         )
     }
 
-    /// Searches the segments after `limit` for the last damaged byte range that may have contained the record. Returns
-    /// `limit` if there is none.
+    /// Returns the last damaged byte range that may have contained the record. Searches only the segments after the
+    /// segment of `limit`, and returns `limit` if they have no such range.
     private func lastLocation(for record: Record, after limit: LastLocation) -> LastLocation {
         var last = limit
         for (number, damage) in repairs.damaged where number > last.segment {

@@ -32,7 +32,8 @@ struct SegmentStep {
         bytes.withUnsafeBytes { window in
             while let each = walk.next(in: window) {
                 if case .damage(let range) = each, range.upperBound == end, end < segment.size, bytes.count == count {
-                    // An incomplete header at the end looks like damage. The next step reads it again.
+                    // A batch header that is cut off by the end of this read looks like damage. So the next step reads
+                    // those bytes again.
                     next = max(range.lowerBound, end - SegmentFormat.batchHeaderSize + 1)
                     if next > range.lowerBound { found.append(.damage(range.lowerBound..<next)) }
                 } else {
