@@ -52,7 +52,7 @@ package protocol Dialect: AnyObject {
     var requestsPerSecond: Int? { get }
 
     /// Returns the steps for a text message. An invalid message results in a `.refuse` request, or in a step that
-    /// reports the error. In both cases, the connection counts the message (``NoOpMessages``).
+    /// reports the error. In both cases, the message counts towards the rate limit (see ``NoOpMessages``).
     func steps(for text: [UInt8]) -> [DialectStep]
 
     /// Returns the steps for a binary message. `nil` if the protocol has only text messages: the connection is then
@@ -69,10 +69,12 @@ package protocol Dialect: AnyObject {
     ///   session.
     func steps(for notice: Notice, on branch: BranchID?) -> [DialectStep]
 
-    /// Returns the event for a notice that delivers a message, in parts. The caller must send the event, and must not
-    /// pass the notice to ``steps(for:on:)`` too. If the result is nil, the call has changed nothing.
+    /// If the notice delivers a message, returns the event for the client, split into ``EventParts``. The caller must
+    /// then send the event, and must not pass the notice to ``steps(for:on:)`` too. If the result is nil, the call has
+    /// changed nothing.
     ///
-    /// By default, only ``Notice/event(_:)`` has parts. Its body is what fan-out sends.
+    /// The default implementation returns parts only for ``Notice/event(_:)``. Their body is the message in
+    /// ``encoding``, the same bytes that the broker's fan-out sends.
     func parts(of notice: Notice) -> EventParts?
 
     /// Returns the steps to take when the delay of the last ``DialectStep/wake(after:)`` has elapsed.

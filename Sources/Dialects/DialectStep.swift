@@ -43,7 +43,8 @@ package struct BranchID: Hashable, Comparable, Sendable {
         self.rawValue = rawValue
     }
 
-    /// Returns the next id that is not in use. Ids wrap around, so a very old branch can still have the next number.
+    /// Returns the next id that is not in use. The check is needed because ids wrap around, and a very old branch may
+    /// still be open.
     ///
     /// - Parameter isUsed: must be true for at most ``limit`` ids.
     package func next(skipping isUsed: (BranchID) -> Bool) -> BranchID {

@@ -7,7 +7,8 @@ struct CentrifugoChannel {
     let topic: TopicName
     let namespace: CentrifugoNamespace
     /// The only users who may read the channel without a subscription token; nil if there is no such restriction. A
-    /// user-limited channel lists them in its name, as in `chat#ann,bob`. For a private channel, the list is empty.
+    /// user-limited channel lists them in its name, as in `chat#ann,bob`. For a private channel, the list is empty,
+    /// because every user needs a token.
     private let users: [Substring]?
     /// Whether the topic belongs to a Pusher app.
     private let isReserved: Bool

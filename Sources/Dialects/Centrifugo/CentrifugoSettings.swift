@@ -43,8 +43,8 @@ package struct CentrifugoSettings: Sendable {
 
     package var usesRoles: Bool { namespaces == nil }
 
-    /// The topics of the channels in named namespaces. Channels without a namespace cannot be reserved, because they
-    /// look like any other topic.
+    /// The topic names that are reserved for the application: those of the channels in named namespaces. Channels
+    /// without a namespace cannot be reserved, because their names look like those of any other topic.
     package var reservations: [TopicReservation] {
         let names = (namespaces ?? [:]).keys.filter { !$0.isEmpty }.sorted()
         return names.flatMap { ["\($0):", "\(privatePrefix)\($0):"] }.map {
@@ -108,7 +108,8 @@ package struct CentrifugoNamespace: Sendable {
 package protocol CentrifugoAuthority: AnyObject, Sendable {
     var settings: CentrifugoSettings { get }
 
-    /// Verifies a token's signature, audience and issuer. Returns its claims as JSON; nil if the token is ignored.
+    /// Verifies a token's signature, audience and issuer. Returns its claims as JSON; nil if the node runs without
+    /// authentication and ignores the token.
     func claims(of token: String, isForSubscription: Bool) throws(Refusal) -> [UInt8]?
 
     /// Returns the principal for the claims of a connection token, or for a client without a token.

@@ -20,7 +20,8 @@ enum LiveEvents {
         writer.beginObject()
         more(&writer)
         writer.endObject()
-        // The body lacks its closing brace. The tail continues that object, so a comma replaces its opening brace.
+        // The shared body is a JSON object without its closing brace. The tail continues that object, so replace the
+        // tail's opening brace with a comma.
         var tail = writer.bytes
         tail[0] = UInt8(ascii: ",")
         let id: UInt8 =

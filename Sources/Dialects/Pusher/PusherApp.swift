@@ -37,8 +37,8 @@ package final class PusherApp: Sendable {
             namespace = PusherNamespace(app: id)
         }
 
-        /// The topics of the app's channels. An empty prefix reserves nothing, because the app then shares its topics
-        /// with other clients.
+        /// The topic names that are reserved for the app's channels. An empty topic prefix reserves nothing, because
+        /// the app then shares its topics with other clients.
         package var reservations: [TopicReservation] {
             let kinds = namespace.privatePrefix.isEmpty ? [] : [PusherChannel.Kind.private, .presence]
             let prefixes = [namespace.publicPrefix] + kinds.map { namespace.privatePrefix + $0.prefix }

@@ -17,7 +17,7 @@ import Model
 ///
 /// The response starts when the first subscription is active. If all subscriptions fail, the client gets the same HTTP
 /// error as in the REST API. If only some fail, the stream opens and reports each failure as an `error` event with its
-/// `topic`. Line breaks in messages arrive as `\n`.
+/// `topic`. Every line break in a message (CR, LF or CR LF) reaches the client as LF.
 package final class EventStreamConversation: StreamDialect, TranslatingDialect {
     package static let name = "EventStream"
 

@@ -139,7 +139,7 @@ struct CentrifugoSubscription {
         }
     }
 
-    /// Recovers the publications that the client has missed from a page of history. Returns false if there is a gap
+    /// Uses a page of history to recover the publications that the client has missed. Returns false if there is a gap
     /// between the client's position and the start of the page.
     private func recover(_ numbered: NumberedPage, _ holdsPublications: Bool) -> Bool {
         var page = numbered.page

@@ -4,9 +4,9 @@ import Model
 
 /// Writes messages as publications.
 enum CentrifugoPublication {
-    /// Holds the publisher's ``CentrifugoInfo``. Only messages from Centrifugo clients have it.
+    /// The header that holds the publisher's ``CentrifugoInfo``. Only messages from Centrifugo clients have it.
     static let infoHeader = ":centrifugo-info"
-    /// Marks a message that is excluded from history and recovery.
+    /// The header that excludes a message from history and recovery.
     static let skipHeader = ":centrifugo-skip"
 
     static func fields(of message: Message, offset: UInt64?) -> [CentrifugoField] {

@@ -10,7 +10,7 @@ struct GraphQLSchema: Sendable {
 
     /// Returns the type with this name, or `nil` if there is none.
     subscript(name: String) -> GraphQLType? {
-        // Hashing normalizes a string, which is slow for a long name from a client.
+        // Reject long names before the lookup. Swift normalizes a string to hash it, which is slow for long strings.
         guard name.utf8.count <= GraphQLLimits.nameBytes else { return nil }
         return byName[name].map { types[$0] }
     }

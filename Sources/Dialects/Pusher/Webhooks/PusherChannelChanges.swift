@@ -21,8 +21,8 @@ struct PusherChannelChanges {
     /// The delayed webhook events for clients that have left, in order. An entry is valid only if `held` still lists
     /// the event with the same deadline.
     private var departures: Deque<(change: Change, due: MonotonicTime)> = []
-    /// The latest subscription count of each large channel. These counts are not reported at once, but all together at
-    /// the time `countsDue`.
+    /// The latest subscription count of each channel that has many subscriptions. These counts are not reported at
+    /// once, but all together at the time `countsDue`.
     private var delayedCounts: [TopicName: Change] = [:]
     private var countsDue = MonotonicTime.zero
 

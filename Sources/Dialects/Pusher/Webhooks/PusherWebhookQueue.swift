@@ -93,8 +93,8 @@ struct PusherWebhookQueue {
         let publicBytes = min(publicEvents.bytes, max(Self.batchBytes / 2, Self.batchBytes - signedEvents.bytes))
         let signed = signedEvents.removeFirst(bytes: Self.batchBytes - publicBytes)
         let entries = signed + publicEvents.removeFirst(bytes: publicBytes)
-        // The batch's retry period starts at the time of its first entry, which is an event of a non-public channel if
-        // there is one. Starting at an older public event would drop the non-public events too early.
+        // The batch's retry period starts at the time of its first entry. Events of non-public channels come first, so
+        // that an older event of a public channel cannot shorten their retry period.
         guard let first = entries.first else { return nil }
         batchCount += 1
         let events = entries.sorted { $0.number < $1.number }.map(\.event)
