@@ -419,8 +419,8 @@ package struct Machine {
     /// Handles a token that was refused or could not be fetched. Pending calls fail. With a fixed token, the client
     /// then waits for a new token. With a token provider, the client reconnects and fetches another token.
     ///
-    /// Code 1006 means that the token could not be fetched. If the client has been connected before, it treats this
-    /// failure as an outage, and pending calls keep waiting.
+    /// There is one exception. If the token provider failed (`code` is 1006) and the client has been connected before,
+    /// the client treats the failure as an outage, and pending calls keep waiting.
     private mutating func unauthorized(_ error: RoostError, _ code: Int = 1008) {
         guard settings.canRenewToken else { return stop(.unauthorized, error) }
         if code == 1006, connectedAt != nil { context.reportError(error) } else { failAllPending(error) }

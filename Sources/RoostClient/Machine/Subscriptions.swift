@@ -315,8 +315,9 @@ struct Subscriptions {
         if subscriber.hasCursor { return resume(topic, &context) }
         let isShared = !overlappingSubscribers(topic).isEmpty
         if isShared, subscriber.options.since == nil, !isWildcard(topic) {
-            // A subscribe without `since` could skip messages that other subscribers still need. Look up the topic's
-            // newest offsets instead, and use them as this subscriber's cursor.
+            // A subscribe request without `since` could move the shared read position past messages that other
+            // subscribers still need. Look up the topic's newest offsets instead, and use them as this subscriber's
+            // cursor.
             sendRequest(
                 topic, "get-topic", ["topicName": JSONValue(stringLiteral: topic)], .getNewestCursor(id), &context)
         } else {

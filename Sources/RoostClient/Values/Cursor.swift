@@ -12,7 +12,7 @@ public struct Cursor: Sendable, Equatable, Codable, LosslessStringConvertible {
         if let value = try? JSONValue(parsing: description), value.view.kind == .object || value.string != nil {
             self.value = value
         } else if !description.isEmpty, description.utf8.allSatisfy({ $0 > 0x20 && $0 != UInt8(ascii: "\"") }) {
-            value = JSONValue(stringLiteral: description)  // the short form that REST and server-sent events use
+            value = JSONValue(stringLiteral: description)  // the compact text: a cursor encoded in base64url
         } else {
             return nil
         }
