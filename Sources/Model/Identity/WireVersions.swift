@@ -10,7 +10,9 @@
 /// - Version 6: one cursor entry can cover several runs of a node.
 /// - Version 7: the names of deleted topics can be replaced by fingerprints; nodes report who is connected to them.
 /// - Version 8: a frame can signal that no publisher is waiting for its records.
-/// - Version 9: content types and headers of messages.
+/// - Version 9: content types and headers of messages; durable consumers; subscriber counts of topics as a part of
+///   presence; peer messages for Centrifugo's offsets, for webhooks, for instructions to a user's connections, and for
+///   counting clients.
 /// - Version 10: nodes confirm each other's changes to topics; a node that opens a durable consumer sends the rights of
 ///   its client.
 package struct WireVersions: Hashable, Sendable, CustomStringConvertible {
